@@ -128,7 +128,6 @@ def _load(name: str) -> object:
     if name == "testing":
         return import_module("fencepost.testing")
     if name == "serving":
-        import_module("structlog")  # first: `fencepost.process` would load it without the application's rich tracebacks
         from fencepost.process.worker.serving import serving  # noqa: PLC0415 - a program that only names its tasks loads no worker
 
         return serving

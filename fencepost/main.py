@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from fencepost.cli.parser import Help
 from fencepost.cli.stdio import warn, write_stderr, write_stdout
 from fencepost.cluster.errors import Unfit
-from fencepost.commands import parser
+from fencepost.commands import parse_command_line
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 lazy from fencepost.cli.platforms import require_platform
 lazy from fencepost.cli.remote import run_api_command, tune_for_long_lists
@@ -54,9 +54,8 @@ def _dispatch(words: Sequence[str], environ: Mapping[str, str], *, owns_process:
 
     With `owns_process`, an API command also sets the garbage collection threshold and thread switch interval.
     """
-    named = words[1:] if words[:1] == ["help"] else words
     try:
-        arguments = parser(named[0] if named else "--help").parse_words(words)
+        arguments = parse_command_line(words)
     except Help as help_text:
         write_stdout(str(help_text))
         return Exit.DONE

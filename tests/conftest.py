@@ -15,7 +15,6 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 import fencepost.commands
-import fencepost.main
 from fencepost.log import use_own_logger
 from tests.support import port_reservations
 from tests.support.scheduling import TwoEndedQueue, in_queue_order
@@ -30,7 +29,7 @@ settings.load_profile("repeatable")
 assert callable(providers.is_local_module_file)
 providers.is_local_module_file = lambda _: False
 # Building the parser is most of the cost of a command run in-process.
-fencepost.main.parser = fencepost.commands.parser = cache(fencepost.commands.parser)
+fencepost.commands.parser = cache(fencepost.commands.parser)
 
 CALLER_VARIABLES = (
     *("TEST_JOURNAL", "TEST_WITHOUT", "FENCEPOST_CONFIG", "NOTIFY_SOCKET", "COLUMNS", "LINES"),

@@ -11,12 +11,15 @@ A voter runs `do` handlers long after it has started, so only a command line may
 import argparse
 import textwrap
 from collections.abc import Sequence
+from contextlib import suppress
 from importlib import import_module
 from typing import Final, override
 lazy from importlib.metadata import version
 
 from fencepost.cli.examples import EXAMPLES
 from fencepost.cli.parser import Help, Parser
+from fencepost.errors import InputError
+lazy from fencepost.commands.run_worker import add_worker_command
 
 GROUPS: Final = {
     "Get started": {
@@ -113,6 +116,17 @@ MODULES: Final = {name: name for names in GROUPS.values() for name in names} | {
     "up": "dev",
 }
 """Each command's module in this package."""
+
+
+def parse_command_line(words: Sequence[str]) -> argparse.Namespace:
+    """Parse a command line, importing only what it needs. Raises InputError or Help."""
+    if words[:1] == ["worker"]:
+        root = _RootParser()
+        add_worker_command(root.add_subparsers(dest="command", parser_class=Parser))
+        with suppress(InputError, Help):  # it names an action, or the message must list them
+            return root.parse_words(words)
+    named = words[1:] if words[:1] == ["help"] else words
+    return parser(named[0] if named else "--help").parse_words(words)
 
 
 def parser(command: str | None = None) -> Parser:

@@ -6,6 +6,7 @@ from pathlib import Path
 from fencepost.cli.parser import Commands, add_command
 lazy from fencepost.config.console_file import load_console
 lazy from fencepost.console import server
+lazy from fencepost.process import import_without
 lazy from fencepost.process.system import raise_gc_threshold
 
 
@@ -19,6 +20,7 @@ def register(commands: Commands) -> None:
 
 
 def _serve(arguments: Namespace) -> int:
-    raise_gc_threshold()  # first: its package loads structlog without `rich`, and collections would scan later imports
+    import_without("structlog", "rich")  # for coloured output
+    raise_gc_threshold()  # before the other imports, whose objects each collection would scan
     config = load_console(arguments.config)
     return server.run(config)

@@ -9,7 +9,7 @@ from fencepost.cli.parser import Commands, add_command
 from fencepost.commands import parser
 from fencepost.config.files import load_node
 from fencepost.config.packaged import refuse_root_by_hand
-lazy from fencepost.process import import_without
+lazy from fencepost.process import import_aiohttp_without_cas, import_without
 lazy from fencepost.process.voter import runner_process
 lazy from fencepost.stdin.standard_input import StandardInput
 
@@ -28,7 +28,9 @@ def _serve(arguments: Namespace) -> int:
     config = load_node(arguments.config)
     refuse_root_by_hand("runner", config.name, config.data_dir)
     gc.disable()  # until the lazy imports are done, whose objects each collection would scan
+    import_without("structlog", "rich")  # for coloured output
     import_without("pysyncobj", "cryptography")  # for its own transport
+    import_aiohttp_without_cas()
 
     def load_input() -> runner_process.OpenInput:
         return partial(StandardInput, parser())

@@ -58,7 +58,7 @@ def load_sources(files: Sequence[Path], modules: Sequence[str], *, allow_empty: 
 
 
 def notes_on_sources(body: ApplyBody, modules: Sequence[str]) -> list[str]:
-    """Return the notes that a cluster cannot give. Files alone do not need `fencepost.process`, which loads slowly."""
+    """Return the notes that a cluster cannot give. Files alone need no check of the tasks' settings."""
     if modules:
         return source_notes(body, has_modules=True)
     return list(task_notes(msgspec.json.encode(body)))

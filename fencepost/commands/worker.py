@@ -1,54 +1,22 @@
-"""`fencepost worker` and its actions."""
+"""The actions of `fencepost worker`."""
 
-import os
 from argparse import Namespace
 from contextlib import suppress
-from dataclasses import replace
-from importlib import import_module
-from pathlib import Path
 
-from fencepost.cli.parser import Commands, Parser, add_command, add_tasks_option, text_argument
+from fencepost.cli.parser import Commands, add_command, text_argument
 from fencepost.cli.shell import Shell, add_change
 from fencepost.cli.stdio import report_done
 from fencepost.commands.credentials import add_credential, names_argument
+from fencepost.commands.run_worker import add_worker_command
 from fencepost.conditions.health import workers_by_credential
-from fencepost.config.worker_variables import configure_worker
 from fencepost.errors import Exit, Failure, Uncertain
 from fencepost.models.access.credentials import SET_WORKER_POOLS, WorkerPoolsBody
 from fencepost.models.status.cluster import UNLIST_POOLS_HINT
-from fencepost.startup_signal import remembering_sigterm
-lazy from fencepost.process.worker import worker_process
 lazy from fencepost.provisioning.allow_users import allow_users
 
 
 def register(commands: Commands) -> None:
-    process = add_command(commands, "worker", "Run a worker, or invite a new one.")
-    process.add_argument(
-        "--config", type=Path, metavar="FILE", help="worker.toml (default: the settings in $FENCEPOST_WORKER_SECRET)"
-    )
-    process.add_argument(
-        "--hand-over",
-        action="store_true",
-        help=(
-            "on shutdown, leave commands running for the next worker to take over; the service manager must stop "
-            "only the main process"
-        ),
-    )
-    add_tasks_option(process)
-    process.add_argument(
-        "--own-cgroup",
-        action="store_true",
-        help=(
-            "set this if the worker has a systemd unit of its own with Delegate=yes; after a crash, it can then "
-            "report that its commands have stopped, which counts as proof if they could not gain privileges"
-        ),
-    )
-    process.set_defaults(main=_serve)
-    _add_actions(process)
-
-
-def _add_actions(worker: Parser) -> None:
-    actions = worker.add_subparsers(dest="action", metavar="ACTION")
+    actions = add_worker_command(commands).add_subparsers(dest="action", metavar="ACTION")
     description = "Invite a worker host. Redeem the invitation there with `fencepost join`."
     new = add_change(actions, "add", description, add_credential)
     new.add_argument("name", metavar="NAME", type=text_argument, help="worker name")
@@ -91,18 +59,3 @@ def _set_pools(arguments: Namespace, shell: Shell) -> Exit:
 
 def _allow_users(arguments: Namespace) -> int:
     return report_done(allow_users(arguments.users.split(",")), f"allowed {arguments.users}")
-
-
-def _serve(arguments: Namespace) -> int:
-    with remembering_sigterm():
-        config = configure_worker(arguments.config, os.environ)
-        if arguments.config is None and arguments.tasks:  # it lacks the programs and secrets that other jobs need
-            config = replace(config, serves=("task",))
-        import_module("structlog")  # first: `fencepost.process` would load it without the application's rich tracebacks
-        return worker_process.run(
-            config,
-            config_file=arguments.config,
-            modules=arguments.tasks,
-            hands_over=arguments.hand_over,
-            own_cgroup=arguments.own_cgroup,
-        )

@@ -89,7 +89,7 @@ async def _reload_until(stopping: asyncio.Event, tls: CertificateFiles | None) -
 
     def reload() -> None:
         if tls is not None:
-            tls.reload()
+            tls.reload(_log)
 
     asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, reload)
     while not stopping.is_set():

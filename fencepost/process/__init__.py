@@ -1,7 +1,11 @@
 """Assembles and runs the runner and worker processes, and `dev` and `up`."""
 
+import os
 import sys
 from importlib import import_module
+from typing import Final
+
+_CA_FILE: Final = "SSL_CERT_FILE"
 
 
 def import_without(name: str, optional: str) -> None:
@@ -18,4 +22,13 @@ def import_without(name: str, optional: str) -> None:
             sys.modules[optional] = loaded
 
 
-import_without("structlog", "rich")  # for coloured output
+def import_aiohttp_without_cas() -> None:
+    """Keep aiohttp from loading the system's CAs into its two default TLS contexts. Fencepost always passes its own."""
+    configured = os.environ.get(_CA_FILE)
+    os.environ[_CA_FILE] = os.devnull
+    try:
+        import_module("aiohttp")
+    finally:
+        del os.environ[_CA_FILE]
+        if configured is not None:
+            os.environ[_CA_FILE] = configured

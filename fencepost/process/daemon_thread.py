@@ -1,6 +1,5 @@
 """Runs calls that may block forever, without blocking the event loop or process exit."""
 
-import asyncio
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -24,6 +23,8 @@ class DaemonThread:
 
     async def call[T](self, function: Callable[[], T]) -> T:
         """Run a function in the thread and await its result. Cancellation does not interrupt a running call."""
+        import asyncio  # noqa: PLC0415 - the caller has loaded it, and `up` does not need it
+
         return await asyncio.wrap_future(self.submit(function))
 
     def _run_queued_calls(self) -> None:

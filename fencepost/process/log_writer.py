@@ -1,11 +1,13 @@
 """Writes a process's own log from a thread, so that a stalled or dead reader can neither block nor stop the process."""
 
+import json
 import os
 import select
 import threading
 import time
 from collections import deque
 from collections.abc import Callable
+from datetime import UTC, datetime
 from typing import Final
 
 MAX_QUEUED_BYTES: Final = 1 << 20
@@ -13,6 +15,12 @@ FLUSH_S: Final = 1.0
 """How long an exiting process waits for the reader."""
 LINGER_S: Final = 0.005
 """The pause after the queue empties. A thread that woke for every line of a burst would contend for the GIL."""
+
+
+def describe_loss(lines: int) -> str:
+    """Return the log line that reports dropped lines, in the format of any other event."""
+    at = datetime.fromtimestamp(time.time_ns() / 1e9, UTC).isoformat().replace("+00:00", "Z")
+    return json.dumps({"event": "log_lines_dropped", "level": "warning", "lines": lines, "at": at}) + "\n"
 
 
 class LogWriter:

@@ -5,11 +5,11 @@ import gc
 import logging
 import os
 import time
-from typing import Any, Final, TextIO, cast
+from typing import Final, TextIO, cast
 
 import structlog
 
-from fencepost.process.log_writer import LogWriter
+from fencepost.process.log_writer import LogWriter, describe_loss
 
 JSON_LINE: Final[tuple[structlog.typing.Processor, ...]] = (
     structlog.processors.add_log_level,
@@ -78,14 +78,6 @@ class _Stderr:
 
     def flush(self) -> None:
         """Do nothing, because loggers call this after every line."""
-
-
-def describe_loss(lines: int) -> str:
-    """Return the log line by which `LogWriter` reports dropped lines, in the format of any other event."""
-    event: Any = {"event": "log_lines_dropped", "level": "warning", "lines": lines}
-    for processor in JSON_LINE:
-        event = processor(None, "warning", event)
-    return f"{event}\n"
 
 
 _writer: Final = LogWriter(2, describe_loss)

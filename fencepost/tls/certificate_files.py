@@ -2,13 +2,12 @@
 
 import ssl
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from fencepost.log import get_logger
+if TYPE_CHECKING:
+    from structlog.typing import FilteringBoundLogger
 
 RELOAD_INTERVAL_S: Final = 5.0
-
-_log = get_logger("fencepost.tls")
 
 
 class CertificateFiles:
@@ -33,18 +32,18 @@ class CertificateFiles:
 
         return dns_names(self._loaded[0])
 
-    def reload(self) -> None:
+    def reload(self, log: FilteringBoundLogger) -> None:
         """Use the files for new connections if they have changed. If they are invalid, keep the old ones and log once."""
         try:
             if (contents := self._read()) != self._loaded:
                 self._latest, self._loaded = self._load(), contents
-                _log.info("certificate reloaded", file=str(self._paths[0]))
+                log.info("certificate reloaded", file=str(self._paths[0]))
             self._last_failure = ""
         except OSError as error:
             if (why := error.strerror or str(error)) != self._last_failure:
                 self._last_failure = why
                 todo = "the previous certificate stays in use; check that both files are readable and belong together"
-                _log.warning("certificate not reloaded", file=str(self._paths[0]), why=why, todo=todo)
+                log.warning("certificate not reloaded", file=str(self._paths[0]), why=why, todo=todo)
 
     def _read(self) -> list[bytes]:
         return [path.read_bytes() for path in self._paths]

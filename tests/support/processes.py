@@ -32,7 +32,7 @@ ENVIRON = {**os.environ, "PYTHONPATH": str(ROOT), "SSL_CERT_FILE": os.devnull}
 """Import from this checkout, and skip the system CA bundle, which is unused and takes a tenth of startup time."""
 PRELOADED = {
     "runner": ("fencepost.main", "fencepost.commands.runner", "fencepost.process.voter.runner_process"),
-    "worker": ("fencepost.main", "fencepost.commands.worker", "structlog", "fencepost.process.worker.worker_process"),
+    "worker": ("fencepost.main", "fencepost.commands.run_worker", "fencepost.process.worker.worker_process"),
 }
 """The modules that each server imports at its start, in that order."""
 HANG_S = 60.0

@@ -22,6 +22,7 @@ from fencepost.config.console_file import ConsoleConfig
 from fencepost.config.files import load_node, load_worker
 from fencepost.dev_link import CONSOLE_SOCKET_VARIABLE
 from fencepost.errors import Failure, InputError, OutputError
+from fencepost.process import import_without
 from fencepost.process.daemon_thread import DaemonThread
 from fencepost.process.dev.dev_terminal import DevTerminal
 from fencepost.process.dev.supervised_process import EXIT_POLL_S, SupervisedProcess
@@ -167,6 +168,7 @@ class LocalProcesses:
 
     def load_forced_stop(self) -> None:
         """Import the code of `dev`'s stop, before an upgrade can replace it. It loads aiohttp, which `up` does not need."""
+        import_without("structlog", "rich")
         import_module("fencepost.process.dev.forced_stop")
 
     def _stop_dev(self) -> None:

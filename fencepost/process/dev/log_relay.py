@@ -14,8 +14,7 @@ from pathlib import Path
 from threading import Event, Thread
 from typing import Final
 
-from fencepost.process.log_writer import FLUSH_S, MAX_QUEUED_BYTES, LogWriter
-from fencepost.process.system import describe_loss
+from fencepost.process.log_writer import FLUSH_S, MAX_QUEUED_BYTES, LogWriter, describe_loss
 
 ROTATE_BYTES: Final = 8 << 20
 MAX_READ_BYTES: Final = 2 * ROTATE_BYTES

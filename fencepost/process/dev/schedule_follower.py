@@ -34,11 +34,8 @@ from fencepost.models.schedules import DISABLE_SCHEDULE, ENABLE_SCHEDULE, Disabl
 from fencepost.models.status.cluster import MAX_SOURCE_CHARS, REPORT_REFUSAL, REPORT_REFUSAL_S, RefusalBody
 from fencepost.models.wording import abbreviate, printable
 from fencepost.process.dev.loading_process import Loaded, ask_new_process, load_in_new_process
-from fencepost.process.source_notes import source_notes
 from fencepost.runner.ids import format_timestamp, uuid7
-from fencepost.schedules.calendar_files import referenced_files
-from fencepost.schedules.schedule_file import load_schedules
-from fencepost.schedules.schedule_set import file_source
+lazy from fencepost.process.dev import watched_file  # imported at the start, if there is a file
 
 MAX_LINES: Final = 5
 """Output lines shown per stream; `fencepost logs` has the rest."""
@@ -87,9 +84,7 @@ def _load_watched_file(file: Path | None, modules: Sequence[str], *, allow_empty
     if file is None or modules:
         files = [] if file is None else [file]
         return load_in_new_process(files, modules, allow_empty=allow_empty or not files)
-    body = load_schedules(file, allow_empty=allow_empty)
-    source = file_source(file)
-    return Loaded(replace(body, sources=(source,) if source else ()), notes=source_notes(body, has_modules=False))
+    return watched_file.load(file, allow_empty=allow_empty)
 
 
 def _is_empty(body: ApplyBody) -> bool:
@@ -100,7 +95,7 @@ def _watched_versions(file: Path | None) -> _Versions:
     """Return the versions of the schedule file and of its calendar files."""
     if file is None:
         return {}
-    return {file: _file_version(file)} | {path: _file_version(path) for path in referenced_files(file)}
+    return {path: _file_version(path) for path in watched_file.with_calendars(file)}
 
 
 def _file_version(file: Path) -> tuple[int, ...] | None:

@@ -1,10 +1,10 @@
 """Lets a worker coexist with gevent's monkey-patching, or refuses it if it comes too late."""
 
-import asyncio
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
+lazy import asyncio  # a process that only loads definitions has no event loop
 
 from fencepost.errors import InputError
 

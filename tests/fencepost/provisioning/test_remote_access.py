@@ -10,6 +10,7 @@ from http.server import BaseHTTPRequestHandler
 from socketserver import TCPServer
 
 import pytest
+import structlog
 
 from fencepost.config.console_file import load_console
 from fencepost.config.files import load_node
@@ -119,7 +120,7 @@ def test_the_certificate_is_renewed_when_old_damaged_or_for_another_name_or_ca(t
         replace(voter, tls=replace(voter.tls, ca=other.ca + voter.tls.ca, key=other.key)), path, now_ms()
     )
 
-    served.reload()
+    served.reload(structlog.get_logger())
     hosts = ("host1:7501", "jobs.example.org", "lb.example.org", "other.example.org")
     assert [rejection_reason("GET", {"Host": each}, None, served.names) is None for each in hosts] == [
         True,
