@@ -12,6 +12,7 @@ from tests.fencepost.console.dialogs.test_trigger_dialog import confirm, words
 from tests.fencepost.console.test_incident_overview import section
 from tests.support.console import console
 from tests.support.management import decoded
+from tests.support.occurrences import JOB, ScheduleDriver
 from tests.support.payroll import NEXT, PREVIOUS, Payroll
 from tests.support.required import site_with
 
@@ -111,3 +112,16 @@ async def test_a_linked_range_is_narrowed_by_its_times():
         preview = await pages.get(f"act/resolve-range?{query}&outcome=done")
         await pages.post("act/resolve-range", **hidden_fields(preview), because="paid by hand")
     assert await site.summary() == [("payout", 3, 3, "missed_window")]
+
+
+async def test_a_pending_cutover_is_shown_until_it_has_passed():
+    driver = ScheduleDriver()
+    await driver.apply(JOB | {"cron": "0 6 * * *"})
+    driver.advance(6, 29, work=True)
+    await driver.apply(JOB | {"cron": "0 4 * * *"})
+    async with console((driver.owner, driver.follower)) as site:
+        await site.sign_in()
+        for hour, is_pending in ((29, True), (30.1, False)):
+            driver.advance(hour, work=True)
+            listed, page = await site.get("schedules"), await site.get("schedules/demo/tick")
+            assert ("cutover" in listed, "Cutover" in page) == (is_pending, is_pending)

@@ -275,6 +275,15 @@ def test_a_rejected_apply_does_not_adopt_its_schedules(tmp_path: Path) -> None:
     assert voter.enabled == {"a/one": True, "a/two": True}
 
 
+@pytest.mark.parametrize("is_dev", [False, True])
+def test_only_dev_changes_a_time_immediately(tmp_path: Path, is_dev: bool) -> None:
+    file, voter, targets = tmp_path / "schedules.toml", Voter({}), list[str]()
+    file.write_text(SCHEDULE)
+    client = client_of({"voter": lambda *request: targets.append(request[1]) or voter.answer(*request)})
+    ScheduleFollower(file, tmp_path / "followed", client, lambda _: None, lambda: 0, is_dev=is_dev).apply_if_changed()
+    assert ["immediately=true" in each for each in targets if each.startswith("/v1/apply")] == [is_dev]
+
+
 def test_a_file_that_the_voter_could_not_accept_is_retried(tmp_path: Path) -> None:
     file, messages = tmp_path / "schedules.toml", list[str]()
     file.write_text(SCHEDULE)
