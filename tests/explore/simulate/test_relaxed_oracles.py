@@ -359,6 +359,18 @@ CASES = {
         never_wait,
         "is not paid",
     ),
+    "former time of a schedule that returns under its own name": (
+        daily(
+            (31, "edit", {"hour": 5}),
+            (31, "prune"),
+            (31, "edit", {"rename": ["payment", "pruned"]}),
+            (75, "edit", {"hour": 2}),
+            (75, "prune"),
+            (75, "edit", {}),
+        ),
+        never_wait,
+        "is not paid",
+    ),
     "day of a chain that returns under its own names": (
         daily((31, "prune"), (31, "edit", {"start_in_hours": 4}), traits=["has_load"]),
         record_no_omission,

@@ -258,7 +258,9 @@ class Bank:
                 self._returned_at[account] = self._now()
             if (old := self._last_terms.get(account)) is not None and absence <= TOMBSTONE:
                 is_new = absence and (has_new_root or name not in self._per_by_name)
-                if not is_new and absence.days < max(PERIOD_DAYS[each.timetable.unit] for each in (old, terms)):
+                if is_new:
+                    self._withdraw_former_times(account, old)
+                elif absence.days < max(PERIOD_DAYS[each.timetable.unit] for each in (old, terms)):
                     self._dues += self._displaced(account, old, terms)
                 self._follow_replaced(account, old, terms, is_same_work=is_same_work)
                 self._withdraw_other_periods(account, terms)
@@ -321,6 +323,12 @@ class Bank:
     def _has_time_in(self, timetable, per, day):
         """Return whether a trigger is due in a date's period, whatever its `start`. Nothing precedes the creation."""
         return any(each > self._history[0][0] for each in timetable.times_in(per, period_of(per, day)))
+
+    def _withdraw_former_times(self, account, old):
+        """A new schedule does not wait for the cutover of a deleted one. The dates that a `start` removed stay owed."""
+        since = max(self._now(), old.timetable.start or self._now())
+        for due in self._dues:
+            due.is_waived |= due.account == account and due.is_displaced and due.local >= since
 
     def _withdraw_other_periods(self, account, terms):
         for due in self._dues:
