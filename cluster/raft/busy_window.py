@@ -27,6 +27,12 @@ class BusyWindow:
         self._expires_s[work] = self.until_mono_s
         self._last_expiry_s = self.until_mono_s
 
+    def renew(self, now_s: float) -> None:
+        """Announce the unfinished work again after a trial, so that the followers get as long to apply it."""
+        for work in self._expires_s:
+            if not work.is_finished:
+                self.announce(work, now_s)
+
     @property
     def has_work(self) -> bool:
         """Whether any announced work remains for `drop_done`."""

@@ -358,8 +358,11 @@ class Voter(RaftCore):
         # A successor needs the whole log, and might never catch up with one that keeps growing.
         if self.role != "leader" or self.leader_transfer.active:
             self._proposals.reject_queued(NotAppliedReason.NOT_LEADER)
-        else:
-            append_queued(self._proposals, self._log, self._checkpoint, self.term)
+            return
+        last_index = self._log.last_index
+        append_queued(self._proposals, self._log, self._checkpoint, self.term)
+        if self.busy_window.has_work and self._log.last_index > last_index:
+            self.busy_window.renew(self._now_s())
 
     # ---- terms, states, time (hazard G)
 

@@ -33,12 +33,12 @@ def is_leading(process):
 
 
 @pytest.mark.parametrize("voters", [1, 3, 5])
-@pytest.mark.parametrize(("leader_s", "followers_s"), [(4.8, 0), (0, 4.8), (2.7, 2.7)])
+@pytest.mark.parametrize(("leader_s", "followers_s"), [(4.8, 0), (0, 4.8), (4.8, 4.8)])
 def test_announced_work_causes_no_election(tmp_path, voters, leader_s, followers_s):
     world, leader = cluster(tmp_path, voters)
     term = leader.log.term
     command = LongCommand(world, leader, leader_s, followers_s)
-    world.run(9.0)
+    world.run(leader_s + followers_s + 3.0)
     assert command.op in world.acknowledged
     assert undisturbed(world, leader, term)
     heal(world)
