@@ -1,7 +1,7 @@
 """The canonical encoding and digest of a target. Owner and worker both reject a target that fails its digest."""
 
 import hashlib
-from typing import Final
+from typing import Final, TypeGuard
 
 import msgspec
 from msgspec.structs import replace
@@ -15,6 +15,7 @@ DIGEST_MISMATCH: Final = (
 )
 UNREADABLE: Final = CommandTarget(argv=("unreadable",))
 """The placeholder for a target that this release cannot decode. It fails the digest check, so it is never launched."""
+_SCALARS: Final = frozenset({str, int, float, bool, type(None)})
 
 _encoder = msgspec.json.Encoder(order="deterministic")
 
@@ -24,9 +25,14 @@ def target_bytes(target: Target) -> bytes:
     return _encoder.encode(target)
 
 
+def has_order(target: Target) -> TypeGuard[TaskTarget]:
+    """Return whether a task's arguments can contain dictionaries, without which `ordered_bytes` is `target_bytes`."""
+    return isinstance(target, TaskTarget) and not _SCALARS.issuperset(map(type, target.args.values()))
+
+
 def ordered_bytes(target: Target) -> bytes:
     """Like `target_bytes`, but keep the order of the dictionaries inside a task's arguments. No digest depends on it."""
-    if not isinstance(target, TaskTarget):
+    if not has_order(target):
         return target_bytes(target)
     args = {name: msgspec.Raw(msgspec.json.encode(each)) for name, each in target.args.items()}
     return _encoder.encode(replace(target, args=args))

@@ -34,8 +34,8 @@ from fencepost.runner.checkpoint.tables.schema import listens_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, AppliedBy, FullName, ScheduleSpec
-from fencepost.worker.protocol import CommandTarget, Target, TaskTarget
-from fencepost.worker.protocol.frozen_target import digest_of
+from fencepost.worker.protocol import CommandTarget, Target
+from fencepost.worker.protocol.frozen_target import digest_of, has_order
 
 NO_TARGET: Final = CommandTarget(argv=("",))
 """Replaces the target of a deleted schedule, which may be long or hold secrets. No schedule file can contain it."""
@@ -182,7 +182,7 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
 
 def store_order(commit: Commit, db: sqlite3.Connection, schedule_id: str, target: Target) -> None:
     """Keep the order of the dictionaries in a schedule's target. The caller stores the target itself."""
-    if isinstance(target, TaskTarget) and commit.has(Feature.ORDERED_ARGUMENTS):
+    if has_order(target) and commit.has(Feature.ORDERED_ARGUMENTS):
         payloads.store_order(db, schedule_id, target)
 
 

@@ -15,7 +15,7 @@ from msgspec.structs import fields, replace
 
 from fencepost.runner.schedule_spec import CatchUp, Retry, ScheduleSpec
 from fencepost.worker.protocol import TaskTarget
-from fencepost.worker.protocol.frozen_target import ordered_bytes, target_bytes
+from fencepost.worker.protocol.frozen_target import has_order, ordered_bytes, target_bytes
 
 _ORDERED_KEY: Final = b',"ordered_target":'
 _DEFAULTS: Final = {
@@ -45,7 +45,7 @@ def encode_spec(spec: ScheduleSpec, *, ordered: bool, compact: bool = False) -> 
         nested = {"retry": _without_defaults(spec.retry), "catch_up": _without_defaults(spec.catch_up)}
         spec = replace(_without_defaults(spec), **nested)
     encoded = _encoder.encode(spec)
-    if not ordered or (target := ordered_bytes(spec.target)) == target_bytes(spec.target):
+    if not (ordered and has_order(spec.target)) or (target := ordered_bytes(spec.target)) == target_bytes(spec.target):
         return encoded
     return encoded.removesuffix(b"}") + _ORDERED_KEY + target + b"}"
 
