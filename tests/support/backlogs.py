@@ -7,7 +7,9 @@ from itertools import batched
 
 from fencepost.models.bulk import MAX_BATCH
 from fencepost.models.queries import MAX_ROWS
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from fencepost.runner.checkpoint.tables import queries
 from tests.support.large_site import large_site
 from tests.support.required import BANK, JOB, schedule
 from tests.support.route_requests import Call, add_other_work, get, requests
@@ -84,6 +86,20 @@ async def unknown_jobs(site, numbers):
         site.live.commit(LoseOp(site.launch(run_id, host="host2"), 1, "worker_out_of_contact"))
     site.db.execute("UPDATE attempts SET worker = 'w2' WHERE host = 'host2'")  # an attestation lists all those of w1
     site.voter.machine.clear_caches()
+
+
+async def restored_jobs(site, numbers):
+    """A restore gives each Pending job an Unknown attempt without a worker."""
+    await submit(site, ({"id": f"j{n}"} for n in numbers))
+    restore(site.db, Restore(queries.head(site.db).generation + 1, site.clock.now_ms, "olga", "the voters are gone"))
+    site.voter.machine.clear_caches()
+
+
+async def many_skipped_ranges(site, numbers):
+    """One schedule of webhooks alternates between missed and frozen occurrences. Range `n` is minute `n + 1`."""
+    await site.apply(schedule("hooks", webhook={"endpoint": "bank"}), endpoints=[BANK])
+    for n in numbers:
+        site.skip(n + 1, n + 1, "frozen" if n % 2 else "missed_window", name="hooks")
 
 
 SHAPES = (

@@ -63,6 +63,15 @@ _ENDPOINTS: Final = (
 )
 _HELD: Final = f"SELECT COUNT(*) FROM attempts WHERE authority = pools.name AND {HOLDING} AND exempt IS NOT 1"
 _POOLS: Final = f"SELECT name, capacity, ({_HELD}) FROM pools"
+WORKER_OR_INSTANCES: Final = (
+    "worker >= :worker AND worker < :worker || '0' AND (worker = :worker OR worker > :worker || '/')"
+)
+"""SQL: the row is of `:worker` or one of its instances. '0' follows '/'. Without the range, SQLite reads every row."""
+_NEXT_BUSY: Final = "SELECT MIN(worker) FROM attempts INDEXED BY attempts_open WHERE ended_ms IS NULL AND worker >"
+_BUSY_WORKERS: Final = f"""
+    WITH RECURSIVE found (name) AS (
+        {_NEXT_BUSY} '' UNION ALL SELECT ({_NEXT_BUSY} name) FROM found WHERE name IS NOT NULL
+    ) SELECT name FROM found WHERE name IS NOT NULL"""
 
 Condition = tuple[object, ...]
 """An SQL fragment followed by its parameters."""
@@ -347,8 +356,8 @@ def drained_workers(db: sqlite3.Connection) -> dict[str, int]:
 
 
 def busy_workers(db: sqlite3.Connection) -> frozenset[str]:
-    """Return the workers that have an attempt which has not ended."""
-    return frozenset(row[0] for row in db.execute("SELECT DISTINCT worker FROM attempts WHERE ended_ms IS NULL"))
+    """Return the workers that have an unfinished attempt, with one seek for each. A restore's placeholders have none."""
+    return frozenset(name for (name,) in db.execute(_BUSY_WORKERS))
 
 
 def open_attempts(db: sqlite3.Connection) -> list[Attempt]:

@@ -8,17 +8,21 @@ from fencepost.models.access.credentials import CredentialForm
 from fencepost.runner.checkpoint.credential_record import Credential, InvitationState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.access import credentials
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.ids import format_timestamp
 
 
-def credential_forms(db: sqlite3.Connection, configured: Iterable[Principal]) -> list[CredentialForm]:
+def scan_credentials(configured: Iterable[Principal]) -> Sliced[list[CredentialForm]]:
     """Return all credentials, by name; `configured` are those of the voter's files."""
-    now_ms = queries.head(db).now_ms
-    from_files = [_file_credential(db, each) for each in configured]
-    return sorted(
-        [*from_files, *(_replicated_credential(db, each, now_ms) for each in credentials.list_all(db))],
-        key=lambda one: one.name,
-    )
+    db = yield
+    now_ms, replicated = queries.head(db).now_ms, credentials.list_all(db)
+    # Each has its own slice, because a worker's credential can have thousands of attempts to count.
+    forms = list[CredentialForm]()
+    for principal in configured:
+        forms.append(_file_credential((yield), principal))
+    for row in replicated:
+        forms.append(_replicated_credential((yield), row, now_ms))
+    return sorted(forms, key=lambda one: one.name)
 
 
 def _file_credential(db: sqlite3.Connection, principal: Principal) -> CredentialForm:

@@ -11,7 +11,9 @@ import pytest
 
 from fencepost.models.queries import MAX_ROWS
 from fencepost.runner.checkpoint.limits import MAX_CHAIN
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.tables import slices
+from fencepost.runner.checkpoint.tables.recovery import attestable
 from fencepost.runner.checkpoint.tables.runs import history, selection
 from fencepost.runner.management.api import full_pages
 from fencepost.runner.management.api.alerts.condition_monitor import ConditionMonitor
@@ -113,6 +115,59 @@ async def test_a_step_without_its_limit_is_found(monkeypatch, limit, module, sha
     monkeypatch.setitem(globals(), "LIMITS", LIMITS - {limit})
     monkeypatch.setattr(module, limit, 1_000_000)
     assert await find_growth(shape, [("GET", path)])
+
+
+async def count_on_host(site):
+    assert attestable.count_on_host(site.db, "host1") == 0
+
+
+ATTEMPT_SEARCHES = {
+    "credentials": lambda site: site.get("/v1/credentials"),
+    "drain": lambda site: site.post("/v1/drain", {"worker": "wanda"}),
+    "unknown": lambda site: site.get("/v1/unknown", host="nobody"),
+}
+RANGE_SEARCHES = {"deliveries": lambda site: site.get("/v1/deliveries", endpoint="demo/bank", limit="1")}
+
+
+@pytest.mark.parametrize(
+    ("shape", "searches"),
+    [
+        (backlogs.unknown_jobs, ATTEMPT_SEARCHES),
+        (backlogs.restored_jobs, ATTEMPT_SEARCHES | {"host": count_on_host}),
+        (backlogs.many_skipped_ranges, RANGE_SEARCHES),
+    ],
+    ids=["unknown", "restored", "skipped"],
+)
+async def test_no_step_passes_over_a_backlog(shape, searches):
+    """SQLite rejects a row in less work than `MAX_GROWTH` allows."""
+    site, peaks = Site(), []
+    await site.post("/v1/drain", {"worker": "wanda"})
+    for numbers in (range(SMALL), range(SMALL, LARGE)):
+        await shape(site, numbers)
+        with small_slices(), yielding(site), counting_work(site.db) as peaks_of:
+            peaks.append({name: (await peaks_of(search(site))).by_function() for name, search in searches.items()})
+    small, large = peaks
+    growth = {(name, function): units for name in searches for function, units in (large[name] - small[name]).items()}
+    assert {where: units for where, units in growth.items() if units >= SLICE} == {}
+
+
+async def test_a_filter_finds_unknown_attempts_across_slices():
+    site = Site()
+    run_ids = await backlogs.submit(site, ({"id": f"j{n}"} for n in range(SMALL)))
+    hosts = dict(zip(sorted(run_ids), "abbbbbbbbbaa", strict=True))
+    for run_id, host in hosts.items():
+        site.live.commit(LoseOp(site.launch(run_id, host=host), 1, "worker_out_of_contact"))
+    with small_slices():
+        found = await site.get("/v1/unknown", host="a")
+    assert [each["run_id"] for each in found] == [run_id for run_id, host in hosts.items() if host == "a"]
+
+
+async def test_each_missed_range_is_listed_once_across_slices():
+    site = Site()
+    await backlogs.many_skipped_ranges(site, range(SMALL))
+    with shrinking({"SLICE_ROWS"}, 3):
+        found = await site.get("/v1/deliveries", endpoint="demo/bank")
+    assert [each["scheduled_for"] for each in found] == [site.at(minute) for minute in range(SMALL - 1, 0, -2)]
 
 
 async def waiting_for_a_failing_endpoint(site, numbers):

@@ -9,17 +9,15 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.ops.management_ops import SetDrained
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.queries import WORKER_OR_INSTANCES
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import WORKER, is_worker_listed
 
-_WORKER_OR_INSTANCES: Final = (
-    "(worker = :worker OR (worker > :worker || '/' AND worker < :worker || '0'))"  # instances; "0" sorts after "/"
-)
 _OPEN: Final = (
     "SELECT COUNT(*), COUNT(CASE state WHEN 'Unknown' THEN 1 END) FROM attempts"  # noqa: S608 -- a constant
-    f" WHERE ended_ms IS NULL AND {_WORKER_OR_INSTANCES}"
+    f" WHERE ended_ms IS NULL AND {WORKER_OR_INSTANCES}"
 )
-_UNDRAIN: Final = f"DELETE FROM drained WHERE {_WORKER_OR_INSTANCES}"  # noqa: S608 -- a constant
+_UNDRAIN: Final = f"DELETE FROM drained WHERE {WORKER_OR_INSTANCES}"  # noqa: S608 -- a constant
 
 
 def set_drained(commit: Commit, op: SetDrained) -> OpResult:

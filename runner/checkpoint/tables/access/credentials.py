@@ -10,6 +10,7 @@ from msgspec.structs import astuple
 from fencepost.runner.checkpoint.credential_record import Credential
 from fencepost.runner.checkpoint.legacy import legacy_text
 from fencepost.runner.checkpoint.tables.change_events import CHANGES
+from fencepost.runner.checkpoint.tables.queries import WORKER_OR_INSTANCES
 
 _COLUMNS: Final = ", ".join(Credential.__struct_fields__)
 _PUT: Final = (
@@ -40,9 +41,8 @@ def delete(db: sqlite3.Connection, name: str) -> None:
 
 def count_open_attempts(db: sqlite3.Connection, worker: str) -> int:
     """Count the unfinished attempts of a worker and its instances."""
-    instance_range = (f"{worker}/", f"{worker}0")  # "0" is the letter after "/"
-    query = "SELECT COUNT(*) FROM attempts WHERE ended_ms IS NULL AND (worker = ? OR (worker >= ? AND worker < ?))"
-    count: int = db.execute(query, (worker, *instance_range)).fetchone()[0]
+    query = f"SELECT COUNT(*) FROM attempts WHERE ended_ms IS NULL AND {WORKER_OR_INSTANCES}"  # noqa: S608 -- a constant
+    count: int = db.execute(query, {"worker": worker}).fetchone()[0]
     return count
 
 

@@ -2,7 +2,7 @@
 
 import json
 import sqlite3
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Attempt
@@ -26,9 +26,9 @@ _BY_INCARNATION: Final = (
 )
 _ON_HOST: Final = (
     "SELECT COUNT(*) FROM attempts INDEXED BY attempts_attestable"  # noqa: S608 -- constants of this package
-    f" WHERE {ATTESTABLE} AND host = ? AND {_IN_NAMESPACES}"
+    f" WHERE {ATTESTABLE} AND worker > '' AND host = ? AND {_IN_NAMESPACES}"
 )
-_AFTER: Final = f"{ATTESTABLE} AND (worker, incarnation, run_id, n) > (?, ?, ?, ?)"
+"""It seeks past the placeholders of a restore, which have neither a worker nor a host."""
 _AWAITED: Final = (
     f"SELECT COUNT(*) FROM attempts WHERE {OPEN} AND worker = ? AND incarnation = ?"  # noqa: S608 -- constants of this package
     f" AND state != 'Claimed' AND unresolved = 0 AND {_KIND_WANTED} AND {_IN_NAMESPACES}"
@@ -83,20 +83,20 @@ def incarnations_on_host(attempts: Iterable[Attempt]) -> list[tuple[str, str]]:
     return sorted({(each.worker, each.incarnation) for each in attempts if not TARGET_KINDS[each.kind].runs_elsewhere})
 
 
-def iter_attestable(
-    db: sqlite3.Connection, after: Cursor = FIRST_CURSOR, limit: int = -1, **among: Collection[str | int] | None
-) -> Iterator[Attempt]:
-    """Yield Unknown attempts and unresolved stops after a cursor, ordered by worker, incarnation, run and number.
+def in_slice(
+    db: sqlite3.Connection, bounds: Mapping[str, object], limit: int, **among: Collection[str] | None
+) -> list[Attempt]:
+    """Return the first Unknown attempts and unresolved stops within the bounds that `Slices` returned.
 
     Args:
         among: the accepted values of each column; None accepts all.
     """
     filters = {column: json.dumps(list(values)) for column, values in among.items() if values is not None}
-    # The plus sign keeps SQLite seeking by the cursor.
-    operands = (RUN_NAMESPACE if column == "namespace" else f"+{column}" for column in filters)
-    accepted = "".join(f" AND {each} IN (SELECT value FROM json_each(?))" for each in operands)  # noqa: S608 -- keywords
-    condition = f"{_AFTER}{accepted} ORDER BY worker, incarnation, run_id, n LIMIT ?"
-    return queries.attempts_where(db, condition, (*after, *filters.values(), limit))
+    # The plus sign keeps SQLite seeking by the bounds.
+    operands = {column: RUN_NAMESPACE if column == "namespace" else f"+{column}" for column in filters}
+    accepted = "".join(f" AND {operands[each]} IN (SELECT value FROM json_each(:{each}))" for each in filters)  # noqa: S608 -- keywords
+    query = f"SELECT {ATTEMPT_COLUMNS} {IN_SLICE}{accepted} ORDER BY {_KEY} LIMIT :limit"
+    return [attempt_of(row) for row in db.execute(query, {**bounds, **filters, "limit": limit})]
 
 
 def cursor_of(attempt: Attempt) -> Cursor:
@@ -104,21 +104,25 @@ def cursor_of(attempt: Attempt) -> Cursor:
 
 
 class Slices:
-    """Divides the attempts that can be attested into ranges for `IN_SLICE`."""
+    """Divides the attempts that can be attested into ranges for `IN_SLICE`.
 
-    def __init__(self) -> None:
-        self._after = FIRST_CURSOR
+    Attributes:
+        after: the cursor after which the next range begins.
+    """
+
+    def __init__(self, after: Cursor = FIRST_CURSOR) -> None:
+        self.after = after
 
     @property
     def is_done(self) -> bool:
-        return self._after == _LAST_CURSOR
+        return self.after == _LAST_CURSOR
 
     def next_bounds(self, db: sqlite3.Connection, attempts: int | None = None) -> dict[str, object]:
         """Return the bounds of the next `attempts`, by default `SLICE_ATTEMPTS`."""
-        after: dict[str, object] = {f"after{index}": value for index, value in enumerate(self._after)}
+        after: dict[str, object] = {f"after{index}": value for index, value in enumerate(self.after)}
         find_end = f"SELECT {_KEY} {_PAST_CURSOR} ORDER BY {_KEY} LIMIT 1 OFFSET {(attempts or SLICE_ATTEMPTS) - 1}"
-        self._after = db.execute(find_end, after).fetchone() or _LAST_CURSOR
-        return after | {f"last{index}": value for index, value in enumerate(self._after)}
+        self.after = db.execute(find_end, after).fetchone() or _LAST_CURSOR
+        return after | {f"last{index}": value for index, value in enumerate(self.after)}
 
 
 def unknown_elsewhere(db: sqlite3.Connection, bounds: Mapping[str, object]) -> list[Attempt]:

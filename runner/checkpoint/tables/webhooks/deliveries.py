@@ -36,8 +36,9 @@ _SCHEDULES: Final = (
     f" AND {TARGET_ENDPOINT} = ? AND json_extract(spec, '$.target.kind') = 'webhook'"
     f" AND {IS_SCHEDULE} AND schedule_id > ? ORDER BY schedule_id LIMIT ?"
 )
-_MISSED: Final = (
-    f"SELECT {SKIP_COLUMNS} FROM skips WHERE schedule_id = ? AND last_ms >= ? AND reason = ? ORDER BY last_ms"
+_SKIPS: Final = (
+    f"SELECT {SKIP_COLUMNS} FROM skips INDEXED BY skips_of_schedule"
+    " WHERE schedule_id = ? AND last_ms >= ? AND first_ms > IFNULL(?, first_ms - 1) ORDER BY last_ms LIMIT ?"
 )
 _LAST_ID: Final = "~"
 _RESTORED: Final = f"SELECT 1 FROM events WHERE {RESTORES} AND at_ms >= ? AND at_ms <= IFNULL(?, at_ms) LIMIT 1"
@@ -79,13 +80,23 @@ def scan_newest(
 def scan_missed(
     endpoint: EndpointName, since_ms: int, add: Callable[[Schedule, list[SkipRange]], None]
 ) -> Sliced[None]:
-    """Pass each schedule that sends to an endpoint now to `add`, with its missed ranges that end at or after a time."""
+    """Pass each schedule that sends to an endpoint now to `add`, with its missed ranges that end at or after a time.
+
+    A schedule with many ranges is passed several times, with a part of them.
+    """
     after: str | None = ""
     while after is not None:
-        db = yield
+        db, room = (yield), SLICE_ROWS
         schedules = list(map(schedule_of, db.execute(_SCHEDULES, (*endpoint, after, SLICE_ROWS))))
-        for each in schedules:
-            add(each, [SkipRange(*row) for row in db.execute(_MISSED, (each.schedule_id, since_ms, MISSED_WINDOW))])
+        for schedule in schedules:
+            read_ms = None  # a range can grow or be split between slices, so the next one begins after this time
+            while True:
+                rows = db.execute(_SKIPS, (schedule.schedule_id, read_ms or since_ms, read_ms, room))
+                skips = [SkipRange(*row) for row in rows]
+                add(schedule, [each for each in skips if each.reason == MISSED_WINDOW])
+                if room := room - len(skips):
+                    break
+                db, room, read_ms = (yield), SLICE_ROWS, skips[-1].last_ms
         after = schedules[-1].schedule_id if len(schedules) == SLICE_ROWS else None
 
 

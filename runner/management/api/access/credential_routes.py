@@ -1,7 +1,6 @@
 """Credentials: list, add, rotate, revoke, join and change pools."""
 
 import sqlite3
-from functools import partial
 from typing import Final
 
 from msgspec import UNSET
@@ -41,7 +40,7 @@ from fencepost.runner.management.api.ports import JoinConfig, Voter
 from fencepost.runner.management.api.replies import json_reply
 from fencepost.runner.management.api.request_kinds import Change, OwnerRequest, ParsedRequest
 from fencepost.runner.management.api.router import Router
-from fencepost.runner.management.forms.credentials import credential_forms
+from fencepost.runner.management.forms.credentials import scan_credentials
 
 router: Final = Router()
 
@@ -65,11 +64,11 @@ def _known_join_refusal(db: sqlite3.Connection, op: JoinCredential) -> OpResult 
 
 
 @router.get(LIST_CREDENTIALS)
-def get_credentials(_request: Request, _query: NoQuery) -> ParsedRequest:
+def get_credentials(request: Request, _query: NoQuery) -> ParsedRequest:
     """Parse a request to list credentials, which only the owner can answer."""
 
     async def answer(voter: Voter) -> Reply:
-        return json_reply(await voter.node.read(partial(credential_forms, configured=voter.bearers.local_principals)))
+        return json_reply(await voter.scan(request.principal, scan_credentials(voter.bearers.local_principals)))
 
     return OwnerRequest(answer)
 

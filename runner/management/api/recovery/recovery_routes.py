@@ -3,6 +3,7 @@
 import dataclasses
 import sqlite3
 from functools import partial
+from math import inf
 from typing import Final
 
 from msgspec import UNSET, UnsetType
@@ -130,12 +131,15 @@ def list_attestable(principal: Principal, query: UnknownQuery, after: Cursor) ->
     filters = {column: [value] for column, value in named.items() if value is not None}
 
     def read_part(cursor: Cursor, limit: int) -> Sliced[tuple[list[UnknownForm], Cursor | None]]:
-        db = yield
-        attempts = list(attestable.iter_attestable(db, cursor, limit, namespace=principal.namespaces, **filters))
-        reached = attestable.cursor_of(attempts[-1]) if len(attempts) == limit else None
-        return _describe_attestable(db, principal, attempts), reached
+        db, slices = (yield), attestable.Slices(cursor)
+        attempts = attestable.in_slice(db, slices.next_bounds(db), limit, namespace=principal.namespaces, **filters)
+        forms = _describe_attestable(db, principal, attempts)
+        if len(attempts) == limit:
+            return forms, attestable.cursor_of(attempts[-1])
+        return forms, None if slices.is_done else slices.after
 
-    page = yield from fill_page(read_part, after, query.limit)
+    # A short page would give a restricted caller the cursor of another namespace's attempt.
+    page = yield from fill_page(read_part, after, query.limit, max_searches=inf)
     return dataclasses.replace(page, rows=(yield from count_queues(principal, list(page.rows))))
 
 

@@ -180,7 +180,8 @@ def test_the_attestable_query_agrees_with_the_attempt_table() -> None:
         driver.db.execute(
             f"INSERT INTO attempts VALUES ({', '.join('?' * len(columns))})", [values[c] for c in columns]
         )
-    may = {(each.state, each.unresolved) for each in attestable.iter_attestable(driver.db)}
+    found = attestable.in_slice(driver.db, attestable.Slices().next_bounds(driver.db), -1)
+    may = {(each.state, each.unresolved) for each in found}
     assert may == {(AttemptState.UNKNOWN, False), (AttemptState.CANCELLING, True)}
     plan = driver.db.execute(
         "EXPLAIN QUERY PLAN SELECT * FROM attempts WHERE (state = 'Unknown' OR (state = 'Cancelling' AND unresolved = 1))"
