@@ -1,25 +1,26 @@
 """Runs `fencepost` as on a slow host: `python -m tests.support.slow_apply SECONDS ARGUMENT...`.
 
-Each apply blocks its voter for that long, or for as long as it really takes if that is longer.
+Each large command blocks its voter for that long, or for as long as it really takes if that is longer.
 """
 
 import sys
 import time
 
 from fencepost.main import main
-from fencepost.runner.checkpoint.apply.schedules import write_schedules
+from fencepost.runner.checkpoint.apply.machine import Checkpoint
+from fencepost.runner.owner.long_work import LONG_BYTES
 
 
-def _lasting(put_schedules, seconds):
-    def put_slowly(*arguments):
-        until_s = time.monotonic() + seconds
-        outcomes = put_schedules(*arguments)
+def _lasting(apply, seconds):
+    def apply_slowly(machine, db, command):
+        until_s = time.monotonic() + (seconds if len(command) >= LONG_BYTES else 0)
+        result = apply(machine, db, command)
         time.sleep(max(0, until_s - time.monotonic()))
-        return outcomes
+        return result
 
-    return put_slowly
+    return apply_slowly
 
 
 if __name__ == "__main__":
-    write_schedules.put_schedules = _lasting(write_schedules.put_schedules, float(sys.argv.pop(1)))
+    Checkpoint.apply = _lasting(Checkpoint.apply, float(sys.argv.pop(1)))
     sys.exit(main())
