@@ -205,6 +205,8 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--runs", type=int, nargs="+", default=[200_000], help="cold-start: numbers of retained runs")
     parser.add_argument("--listed", type=int, default=100_000, help="listing: number of schedules")
     parser.add_argument("--required", type=int, nargs="+", default=[10_000, 100_000], help="required-schedules: sizes")
+    parts = required_schedules.PARTS
+    parser.add_argument("--parts", nargs="+", choices=parts, default=parts, help="required-schedules: what to run")
     parser.add_argument("--ledger-rows", type=int, default=1_000_000, help="worker-start: rows in the ledger")
     _add_target_arguments(parser)
     _add_submission_arguments(parser)
@@ -428,7 +430,7 @@ def _measure_scaling(options: Namespace, folder: Path) -> None:
         stored_jobs.run_large_load(folder, options.delayed)
     if "required-schedules" in options.scenarios:
         print_line("\n## A required schedule for each customer")
-        required_schedules.run(folder, options.required, options.idle)
+        required_schedules.run(folder, options.required, options.idle, options.parts)
     if "once-cost" in options.scenarios:
         print_line(f"\n## {options.monthly:,} monthly schedules with `once`: median (min-max) of {rounds} rounds\n")
         once_cost.run(folder, rounds, _builds(options), options.monthly)

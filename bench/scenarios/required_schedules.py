@@ -4,17 +4,14 @@ import math
 import shutil
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import closing, contextmanager
-from datetime import UTC, datetime
-from itertools import pairwise
+from itertools import batched, pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from msgspec import convert
-
 from bench.scenarios.cold_start import seeding
-from bench.support import console, noop_tasks, runners
+from bench.support import console, customers, noop_tasks, runners
 from bench.support.effects import Effects
 from bench.support.figures import MS
 from bench.support.phases import VIEWS, Phase, Recorder
@@ -26,21 +23,19 @@ from bench.support.runners import Runners
 from bench.support.table import print_line, table
 from fencepost.cluster.storage.sqlite import open_reader
 from fencepost.models.common import MAX_SCHEDULES
-from fencepost.models.definitions import ScheduleBody
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.definitions.schedule import spec_of
-from fencepost.runner.management.definitions.triggers import Calendars
 
 SETUP: Final = runners.Setup(with_canary=True, probe="bench.support.step_probe")
 PAGES: Final = "pages.txt"
 PAGE_TIMEOUT_S: Final = 180
 VIEW_EVERY_S: Final = 10
 """While work is in progress. A scrape or an open console repeats its requests about as often."""
-TRIAL_SCHEDULES: Final = 500
-APPLY_MARGIN: Final = 2.6
-"""How much slower the whole apply may be than its trial, before the schedules fall due too early."""
-VIEWS_MARGIN_S: Final = 20
+LEAD_S: Final = 25
+LEAD_PER_SCHEDULE_S: Final = 0.000_6
+"""Together, the time for storing the schedules and starting the cluster before a burst."""
+RESTING_SHARE: Final = 0.15
+"""Of a core. A new owner uses more until it has read every schedule."""
 LATE_BY_S: Final = 600
 STALL_MS: Final = 150
 PAGE_S: Final = 60
@@ -52,6 +47,7 @@ TAKEOVER_GROWTH: Final = 1.3
 """Over linear growth. Runs are stored in another order than their schedules, so in larger tables fewer share a page."""
 DUE: Final = "all due at once"
 TAKEOVER: Final = "taking over"
+STARTING: Final = "starting"
 _COLUMNS: Final = (
     *("phase          ", "seconds", "CPU s", "elections", "stall ms: owner", "followers", "canary skips"),
     *("idle CPU %", "first page s", "peak MiB", *(f"{view} ms" for view in VIEWS)),
@@ -69,15 +65,19 @@ class Check(NamedTuple):
         return [self.title, f"{round(self.figure, 1):,g}", str(self.target), self.target.verdict(self.figure)]
 
 
-def run(folder: Path, sizes: Sequence[int], idle_s: int) -> None:
-    """Print each phase as it finishes, the targets after each size, and at last the growth between the sizes."""
+def run(folder: Path, sizes: Sequence[int], idle_s: int, parts: Collection[str]) -> None:
+    """Print each phase as it finishes, the targets after each size, and at last the growth between the sizes.
+
+    Args:
+        parts: the keys of `PARTS` to run. Each has a cluster of its own.
+    """
     results: dict[int, list[Phase]] = {}
     for size in sorted(set(sizes)):
         print_line(f"\n### {size:,} schedules\n")
         _print_row(_COLUMNS)
         _print_row(["-" * len(each) for each in _COLUMNS])
         results[size] = []
-        for measure in (_measure_failure, _measure_lateness):
+        for measure in (each for name, each in PARTS.items() if name in parts):
             with _cluster(folder / "required-schedules") as voters:
                 for phase in measure(voters, size, idle_s):
                     _print_row(_cells(phase))
@@ -91,8 +91,7 @@ def run(folder: Path, sizes: Sequence[int], idle_s: int) -> None:
 def check_targets(phases: Sequence[Phase]) -> list[Check]:
     """Return the worst figure of all phases for each target that applies at every size."""
     stall_ms = max(max(each.owner_stall_ms, each.follower_stall_ms) for each in phases)
-    page_s = next(each.page_s for each in phases if each.name == DUE)
-    assert page_s is not None, "that phase waits for the page"
+    pages_s = [each.page_s for each in phases if each.name == DUE and each.page_s is not None]
     idle_percent = 100 * max(each.idle_share or 0 for each in phases)
     status_ms = max(each.view_ms.get("status", 0) for each in phases)
     failed_views = sum(duration_ms == math.inf for each in phases for duration_ms in each.view_ms.values())
@@ -100,7 +99,7 @@ def check_targets(phases: Sequence[Phase]) -> list[Check]:
         Check("Elections", sum(each.elections for each in phases), at_most(0)),
         Check("Longest stall of any voter, ms of CPU time", stall_ms, at_most(STALL_MS)),
         Check("Skips of the canary", sum(each.canary_skips for each in phases), at_most(0)),
-        Check("From the first failure to the first page, s", page_s, at_most(PAGE_S)),
+        *(Check("From the first failure to the first page, s", each, at_most(PAGE_S)) for each in pages_s),
         Check("CPU while nothing changes, % of a core", idle_percent, at_most(IDLE_PERCENT)),
         Check("Slowest `status`, ms", status_ms, at_most(STATUS_MS)),
         Check("Views that failed", failed_views, at_most(0)),
@@ -121,24 +120,40 @@ def check_growth(small: Sequence[Phase], large: Sequence[Phase], factor: float) 
     return [*checks, Check("Peak memory", memory, linear)]
 
 
-def _measure_failure(voters: Runners, size: int, idle_s: int) -> Iterator[Phase]:
-    """Apply the schedules through the API, and follow them until all have failed."""
-    effects = Effects(voters.processes.folder)
-    recorder = _start(voters, "applying")
-    due_s = math.ceil(_estimate_applied_s(voters, recorder, size) + 2 * idle_s + VIEWS_MARGIN_S)
-    _apply(voters, recorder, [_schedule(n, due_s, "bench.declined") for n in range(size)])
+def _measure_applying(voters: Runners, size: int, _idle_s: int) -> Iterator[Phase]:
+    """Apply the schedules through the API."""
+    recorder, past_s = _start(voters, "applying"), math.floor(time.time()) - LATE_BY_S
+    for batch in batched(range(size), MAX_SCHEDULES, strict=False):
+        schedules = [customers.schedule_of(n, past_s, "bench.declined") for n in batch]
+        voters.post("/v1/apply", {"schedules": schedules}, first=recorder.owner)
+    yield recorder.finish()
+
+
+def _measure_health(voters: Runners, size: int, idle_s: int) -> Iterator[Phase]:
+    """Start a cluster whose schedules are next due in a month, and then pause one."""
+    now_s = math.floor(time.time())
+    _seed(voters, size, now_s, customers.schedule_of(0, now_s - LATE_BY_S, "bench.declined"))
+    recorder = _start(voters, STARTING)
+    recorder.wait_until_idle(RESTING_SHARE, TIMEOUT_S)
     yield recorder.finish("healthy")
 
     _observe(recorder, idle_s)
     recorder.measure_monitoring()
     yield recorder.finish("one paused")
 
-    paused = {"namespace": "bench", "name": _name(0)}
-    voters.post("/v1/disable", paused)
+    voters.post("/v1/disable", {"namespace": customers.NAMESPACE, "name": customers.name_of(0)})
     _observe(recorder, idle_s)
-    voters.post("/v1/enable", paused)
+    yield recorder.finish()
+
+
+def _measure_failure(voters: Runners, size: int, idle_s: int) -> Iterator[Phase]:
+    """Start a cluster whose schedules are about to fall due, and follow them until all have failed."""
+    effects, now_s = Effects(voters.processes.folder), math.floor(time.time())
+    due_s = math.ceil(now_s + LEAD_S + size * LEAD_PER_SCHEDULE_S)
+    _seed(voters, size, now_s, customers.schedule_of(0, due_s, "bench.declined"))
+    recorder = _start(voters, "until due")
     if time.time() >= due_s:
-        raise Failed("the schedules fell due before the pause ended; the host has slowed down since the trial apply")
+        raise Failed("the schedules fell due before the cluster had started; use a quieter host")
     sleep_until(due_s - 1)
     yield recorder.finish(DUE)
 
@@ -156,7 +171,8 @@ def _measure_failure(voters: Runners, size: int, idle_s: int) -> Iterator[Phase]
 def _measure_lateness(voters: Runners, size: int, idle_s: int) -> Iterator[Phase]:
     """Start a cluster whose schedules are all overdue. The first jobs hang, so the rest wait for their slots."""
     effects = Effects(voters.processes.folder)
-    _seed(voters, size, math.floor(time.time()) - LATE_BY_S)
+    due_s = math.floor(time.time()) - LATE_BY_S
+    _seed(voters, size, due_s - 1, customers.schedule_of(0, due_s, "bench.hangs") | {"required_within_s": 60})
     recorder = _start(voters, TAKEOVER)
     started_s = time.time()
     _wait_for(voters, recorder, "all runs", lambda: _count_runs(voters, "Pending") + effects.count() >= size)
@@ -166,6 +182,14 @@ def _measure_lateness(voters: Runners, size: int, idle_s: int) -> Iterator[Phase
     _observe(recorder, idle_s)
     effects.check_none_ran_twice()
     yield recorder.finish()
+
+
+PARTS: Final = {
+    "apply": _measure_applying,
+    "healthy": _measure_health,
+    "burst": _measure_failure,
+    "takeover": _measure_lateness,
+}
 
 
 @contextmanager
@@ -196,47 +220,12 @@ def _start(voters: Runners, first_phase: str) -> Recorder:
     return recorder
 
 
-def _name(customer: int) -> str:
-    return f"customer-{customer}"
-
-
-def _schedule(customer: int, due_s: int, task: str) -> dict[str, object]:
-    """Return a monthly payment with an occurrence at `due_s`."""
-    due = datetime.fromtimestamp(due_s, UTC)
-    return {
-        "namespace": "bench",
-        "name": _name(customer),
-        "cron": f"{due.second} {due.minute} {due.hour} {due.day} * *",
-        "required": True,
-        "idempotent": False,
-        "call": {"task": task, "args": {"order": customer}},
-    }
-
-
-def _apply(voters: Runners, recorder: Recorder, schedules: Sequence[dict[str, object]]) -> None:
-    owner = recorder.owner
-    for first in range(0, len(schedules), MAX_SCHEDULES):
-        voters.post("/v1/apply", {"schedules": schedules[first : first + MAX_SCHEDULES]}, first=owner)
-
-
-def _estimate_applied_s(voters: Runners, recorder: Recorder, size: int) -> float:
-    """Return a Unix time by which `size` schedules can be applied. The trial's schedules stay, but never fall due."""
-    start_s = time.time()
-    past_s = math.floor(start_s) - LATE_BY_S
-    _apply(voters, recorder, [_schedule(size + n, past_s, "bench.declined") for n in range(TRIAL_SCHEDULES)])
-    return time.time() + APPLY_MARGIN * (time.time() - start_s) * size / TRIAL_SCHEDULES
-
-
-def _seed(voters: Runners, size: int, due_s: int) -> None:
-    """Store schedules that have been due since `due_s`, and late since a minute after it."""
-    with seeding(voters, (due_s - 1) * MS) as driver:
+def _seed(voters: Runners, size: int, applied_s: int, first: dict[str, object]) -> None:
+    """Store the first customer's schedule, and its copies for the others."""
+    with seeding(voters, applied_s * MS) as driver:
         driver.acquire_ownership()
-        for first in range(0, size, MAX_SCHEDULES):
-            specs = []
-            for n in range(first, min(first + MAX_SCHEDULES, size)):
-                body = convert(_schedule(n, due_s, "bench.hangs") | {"required_within_s": 60}, ScheduleBody)
-                specs.append(spec_of(body, Calendars(), f"01900000-0000-7000-8001-{n:012d}"))
-            driver.commit(Apply(driver.operation(), (), tuple(specs)))
+        driver.commit(Apply(driver.operation(), (), (customers.stored_spec(0, first),)))
+        customers.copy_first(driver.db, range(1, size))
 
 
 def _observe(recorder: Recorder, idle_s: int) -> None:

@@ -22,6 +22,7 @@ VIEWS: Final = ("status", "/metrics", "console")
 MONITORING: Final = ("/v1/status", "/metrics?schedules=0")
 MONITORING_REQUESTS: Final = 200
 REQUEST_TIMEOUT_S: Final = 60
+IDLE_WINDOW_S: Final = 3
 CANARY_GRACE_S: Final = 10
 """How long the end of a phase waits for the canary's last runs, before they count as skipped."""
 
@@ -110,6 +111,16 @@ class Recorder:
         before = self._cpu_s()
         time.sleep(seconds)
         self.phase.idle_share = self._most_cpu_s_since(before) / seconds
+
+    def wait_until_idle(self, share: float, timeout_s: float) -> None:
+        """Wait until no voter uses more than a share of a core."""
+
+        def is_idle() -> bool:
+            before = self._cpu_s()
+            time.sleep(IDLE_WINDOW_S)
+            return self._most_cpu_s_since(before) <= share * IDLE_WINDOW_S
+
+        self._voters.processes.wait_for("the voters to be idle", is_idle, timeout_s)
 
     def finish(self, next_phase: str = "") -> Phase:
         """Return the current phase's measurements, and begin the next."""

@@ -1,12 +1,18 @@
 """The verdicts of the benchmark with a required schedule for each customer."""
 
 import math
+import sqlite3
+from contextlib import closing
 
 import pytest
 
 from bench.scenarios.required_schedules import DUE, TAKEOVER, check_growth, check_targets, first_page_s
+from bench.scenarios.retained import CheckpointDriver
+from bench.support import customers
 from bench.support.canary import first_occurrence_s
 from bench.support.phases import Phase
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.tables.schema import TABLES
 from fencepost.runner.planning.due_schedules import next_fire_time_of
 from tests.support.required import COMMAND, Site
 
@@ -71,3 +77,17 @@ async def test_the_canary_counts_no_second_before_its_first_occurrence(applied_m
     await site.apply({"namespace": "demo", "name": "canary", "every_s": 1, "start": site.at(1), **COMMAND})
     first_ms = next_fire_time_of(site.row("canary")).next_ms
     assert first_occurrence_s(start_ms // 1000, site.clock.now_ms / 1000) * 1000 == first_ms
+
+
+def test_copies_of_the_first_customer_have_the_rows_that_an_apply_writes():
+    def rows_after_applying(applied, copied):
+        with closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
+            driver = CheckpointDriver(db)
+            driver.acquire_ownership()
+            specs = (customers.stored_spec(n, customers.schedule_of(n, 1_800_000_000, "pay")) for n in applied)
+            driver.commit(Apply(driver.operation(), (), tuple(specs)))
+            if copied:
+                customers.copy_first(db, copied)
+            return {table: db.execute(f"SELECT * FROM {table}").fetchall() for table in {*TABLES} - {"operations"}}
+
+    assert rows_after_applying([0], range(1, 12)) == rows_after_applying(range(12), ())
