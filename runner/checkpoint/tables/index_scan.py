@@ -7,7 +7,7 @@ SQLite cannot make this choice, because its plans do not depend on how many rows
 
 import heapq
 import sqlite3
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from itertools import groupby
@@ -51,16 +51,28 @@ class Scan:
         return Scan([*self.ranges, *ranges], self.is_ordered)
 
 
-def choose_scan(db: sqlite3.Connection, scans: Sequence[Scan]) -> Scan:
-    """Return the scan with the fewest entries, or the first ordered one if all are large."""
-    for limit in (FIRST_COUNTED, MAX_SORTED) if len(scans) > 1 else ():
-        best, fewest = None, limit
-        for scan in scans:
-            if (count := _count_entries(db, scan, fewest)) < fewest:
-                best, fewest = scan, count
-        if best is not None:
-            return best
-    return next(scan for scan in scans if scan.is_ordered)
+def choose_scan(db: sqlite3.Connection, scans: Sequence[Scan], fills_page: Callable[[Scan], bool]) -> Scan:
+    """Return the scan with the fewest entries, or the first ordered one if all are large.
+
+    Args:
+        fills_page: whether the first few entries of a scan have a page of matches. No other scan is then counted far
+            or sorted, which for every page of a long list would be quadratic.
+    """
+    if len(scans) == 1:
+        return scans[0]
+    if (smallest := _smallest_scan(db, scans, FIRST_COUNTED)) is not None:
+        return smallest
+    ordered = next(scan for scan in scans if scan.is_ordered)
+    return ordered if fills_page(ordered) else _smallest_scan(db, scans, MAX_SORTED) or ordered
+
+
+def _smallest_scan(db: sqlite3.Connection, scans: Sequence[Scan], limit: int) -> Scan | None:
+    """Return None if none has fewer than `limit` entries."""
+    best, fewest = None, limit
+    for scan in scans:
+        if (count := _count_entries(db, scan, fewest)) < fewest:
+            best, fewest = scan, count
+    return best
 
 
 def _count_entries(db: sqlite3.Connection, scan: Scan, limit: int) -> int:

@@ -3,6 +3,7 @@
 import pytest
 
 from fencepost.runner.checkpoint.tables.schedules import coverage
+from tests.support import backlogs
 from tests.support.costs import counting
 from tests.support.required import schedule, site_with
 from tests.support.undecided import lose, submit
@@ -40,6 +41,19 @@ async def test_the_list_of_decisions_does_not_count_a_pool_for_each_unknown_run(
     few, many = await lost_jobs(10), await lost_jobs(60)
     assert len(await many.get("/v1/decisions")) == 60
     assert await steps_of(many, "/v1/decisions") < 6.5 * await steps_of(few, "/v1/decisions")
+
+
+async def test_the_cli_lists_and_reruns_five_times_as_many_failed_jobs_at_five_times_the_cost():
+    rerun = "rerun --namespace demo --prefix j --may-have-run"
+    steps = {line: [] for line in ("decisions", f"{rerun} --dry-run", rerun)}
+    for jobs in (6, 30):
+        site = await site_with()
+        await backlogs.one_task(site, range(jobs))
+        for line, found in steps.items():
+            with counting(site.db) as cost:
+                assert (await site.cli(line)).code == 0
+            found.append(cost.steps)
+    assert {line: (few, many) for line, (few, many) in steps.items() if many > 5.5 * few} == {}
 
 
 async def test_the_skips_after_a_span_are_ruled_out_in_the_index():

@@ -33,6 +33,7 @@ LIMITS = {
     *("MAX_EXAMINED", "MIN_EXAMINED", "MAX_SORTED", "FIRST_COUNTED", "MAX_COUNT", "MAX_COUNTED", "DURATION_SAMPLE"),
     *("MAX_LISTED", "MAX_ITEMS", "MAX_GROUPS", "MAX_NOTES", "_NEWEST_FAILURES", "RECHECKED", "MAX_PASSING"),
     *("WORK_PER_READ", "READS_PER_ROUND", "SLICES_PER_ROUND", "_WORKS_PER_SLICE", "_SUCCESS_SAMPLE"),
+    "FIRST_TESTED",
 }
 MAX_GROWTH = 3
 """Units of work for each further item: enough to collect the results of earlier steps, but not to read a row."""

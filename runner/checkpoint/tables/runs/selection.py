@@ -40,6 +40,8 @@ from fencepost.runner.ids import MAX_TIMESTAMP_MS, job_name
 
 MAX_EXAMINED: Final = 2_000
 """Candidates per page."""
+FIRST_TESTED: Final = 100
+"""Candidates in the list's order that are tested before a large index is counted or sorted."""
 NAMESPACES_PER_SLICE: Final = 100
 _LAST: Final = "\x7f"
 """Sorts after every run ID and name, which are printable ASCII without spaces."""
@@ -178,6 +180,13 @@ class _Order(NamedTuple):
     is_descending: bool
 
 
+class _Candidates(NamedTuple):
+    """The scans of which a search reads one, and the ranges that it reads besides."""
+
+    scans: Sequence[Scan]
+    failed: Sequence[IndexRange]
+
+
 _NEWEST_RUNS: Final = _Order(("runs.run_id",), _LISTED_RUNS, is_descending=True)
 _OLDEST_RUNS: Final = _NEWEST_RUNS._replace(is_descending=False)
 _NEWEST_JOBS: Final = _Order(("watermark_ms", "schedules.schedule_id"), _LISTED_JOBS, is_descending=True)
@@ -190,8 +199,8 @@ def page_of_runs(
     db: sqlite3.Connection, selection: Selection, before: str | None, limit: int
 ) -> Sliced[Found[str, str]]:
     """Return the IDs of matching runs, newest first, and the next page's `before`."""
-    scan_of = partial(_choose_run_scan, selection, "runs.run_id < :before", {"before": before or _LAST})
-    db, found, last = yield from _search(db, selection, _NEWEST_RUNS, scan_of, limit)
+    candidates_of = partial(_run_candidates, selection, "runs.run_id < :before", {"before": before or _LAST})
+    db, found, last = yield from _search(db, selection, _NEWEST_RUNS, candidates_of, limit)
     return Found(db, found, None if last is None else last[0])
 
 
@@ -199,8 +208,8 @@ def page_of_oldest_runs(
     db: sqlite3.Connection, selection: Selection, after: str | None, limit: int
 ) -> Sliced[Found[str, str]]:
     """Return the IDs of matching runs, oldest first, and the next page's `after`."""
-    scan_of = partial(_choose_run_scan, selection, "runs.run_id > :after", {"after": after or ""})
-    db, found, last = yield from _search(db, selection, _OLDEST_RUNS, scan_of, limit)
+    candidates_of = partial(_run_candidates, selection, "runs.run_id > :after", {"after": after or ""})
+    db, found, last = yield from _search(db, selection, _OLDEST_RUNS, candidates_of, limit)
     return Found(db, found, None if last is None else last[0])
 
 
@@ -211,12 +220,12 @@ def page_of_jobs(
     namespace, _, name = (after or "").partition("/")
     unread = f"{IS_JOB} AND (schedules.namespace, schedules.name) > (:namespace, :name)"
 
-    def scan_of(db: sqlite3.Connection, namespaces: Sequence[str]) -> Scan:
+    def candidates_of(db: sqlite3.Connection, namespaces: Sequence[str]) -> _Candidates:
         due, failed = _split_by_failure(db, selection, namespaces, unread, namespace=namespace, name=name)
         scans = _job_scans(due, _job_bounds(due, namespaces, after=after or ""), by_name=True)
-        return choose_scan(db, scans).including(failed)
+        return _Candidates(scans, failed)
 
-    db, found, last = yield from _search(db, selection, _JOBS_BY_NAME, scan_of, limit, namespace)
+    db, found, last = yield from _search(db, selection, _JOBS_BY_NAME, candidates_of, limit, namespace)
     return Found(db, found, None if last is None else "/".join(last[:2]))
 
 
@@ -227,12 +236,12 @@ def page_of_newest_jobs(
     end = before or DueCursor(MAX_TIMESTAMP_MS + 1, "")
     unread = {"first_ms": 0, "end_ms": end.due_ms, "end_id": end.schedule_id}
 
-    def scan_of(db: sqlite3.Connection, namespaces: Sequence[str]) -> Scan:
+    def candidates_of(db: sqlite3.Connection, namespaces: Sequence[str]) -> _Candidates:
         due, failed = _split_by_failure(db, selection, namespaces, _TIMES, **unread)
         scans = _job_scans(due, _job_bounds(due, namespaces, before=before), by_name=False)
-        return choose_scan(db, scans).including(failed)
+        return _Candidates(scans, failed)
 
-    db, found, last = yield from _search(db, selection, _NEWEST_JOBS, scan_of, limit)
+    db, found, last = yield from _search(db, selection, _NEWEST_JOBS, candidates_of, limit)
     return Found(db, found, None if last is None else DueCursor(*last))
 
 
@@ -240,7 +249,7 @@ def _search(
     db: sqlite3.Connection,
     selection: Selection,
     order: _Order,
-    scan_of: Callable[[sqlite3.Connection, Sequence[str]], Scan],
+    candidates_of: Callable[[sqlite3.Connection, Sequence[str]], _Candidates],
     limit: int,
     first_namespace: str = "",
 ) -> Sliced[Found[str, Key]]:
@@ -249,7 +258,8 @@ def _search(
     while True:
         namespaces = _namespaces_from(db, selection, order, first_namespace, NAMESPACES_PER_SLICE + 1)
         is_last = len(namespaces) <= NAMESPACES_PER_SLICE
-        scan = scan_of(db, namespaces[:NAMESPACES_PER_SLICE])
+        scans, failed = candidates_of(db, namespaces[:NAMESPACES_PER_SLICE])
+        scan = choose_scan(db, scans, partial(_fills_page, db, selection, order, limit)).including(failed)
         with reading_keys(db, scan, order.columns, descending=order.is_descending, others=gathered) as keys:
             if is_last and len(gathered) < kept:  # no candidate was dropped
                 return Found(db, *_take_matches(db, selection, order.rows, keys, limit))
@@ -259,6 +269,11 @@ def _search(
             return Found(db, found, last or gathered[-1])
         first_namespace = namespaces[-1]
         db = yield
+
+
+def _fills_page(db: sqlite3.Connection, selection: Selection, order: _Order, limit: int, scan: Scan) -> bool:
+    with reading_keys(db, scan, order.columns, descending=order.is_descending) as keys:
+        return len(_take_matches(db, selection, order.rows, islice(keys, FIRST_TESTED), limit)[0]) == limit
 
 
 def matching_runs(db: sqlite3.Connection, selection: Selection, run_ids: Sequence[str]) -> set[str]:
@@ -318,11 +333,11 @@ def _split_by_failure(
     return selection, [IndexRange(source, f"({past_cursor}) IS TRUE", {**cursor, "ids": json.dumps(sorted(run_ids))})]
 
 
-def _choose_run_scan(
+def _run_candidates(
     selection: Selection, past_cursor: str, cursor: Mapping[str, str], db: sqlite3.Connection, namespaces: Sequence[str]
-) -> Scan:
+) -> _Candidates:
     due, failed = _split_by_failure(db, selection, namespaces, past_cursor, **cursor)
-    return choose_scan(db, _run_scans(due, namespaces, **cursor)).including(failed)
+    return _Candidates(_run_scans(due, namespaces, **cursor), failed)
 
 
 def _run_scans(selection: Selection, namespaces: Sequence[str], *, after: str = "", before: str = _LAST) -> list[Scan]:

@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.ops.job_ops import StartJobs
 from fencepost.runner.checkpoint.tables import index_scan
 from fencepost.runner.checkpoint.tables.jobs import job_rows
 from fencepost.runner.checkpoint.tables.runs import selection
+from fencepost.runner.checkpoint.tables.slices import complete
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import full_pages
 from tests.support.costs import counting
@@ -78,6 +79,7 @@ def test_no_limit_changes_a_list(monkeypatch):
     for _ in range(120):
         monkeypatch.setattr(selection, "MAX_EXAMINED", random.choice([1, 3, 100]))
         monkeypatch.setattr(selection, "NAMESPACES_PER_SLICE", random.choice([1, 2, 100]))
+        monkeypatch.setattr(selection, "FIRST_TESTED", random.choice([0, 100]))
         monkeypatch.setattr(selection, "SLICE_ROWS", random.choice([1, 100]))
         monkeypatch.setattr(full_pages, "ROWS_PER_STEP", random.choice([3, 50]))
         monkeypatch.setattr(index_scan, "MAX_SORTED", random.choice([0, 5, 100]))
@@ -129,3 +131,18 @@ def test_a_search_costs_the_same_among_ten_times_as_many_jobs():
                     filtered_lists.search(db, title)
                 found.append(cost)
     assert {title: (few, many) for title, (few, many) in costs.items() if many.ratio_to(few) > 1.1} == {}
+
+
+@pytest.mark.parametrize("find", [selection.page_of_oldest_runs, selection.page_of_newest_jobs])
+def test_all_pages_of_ten_times_as_many_matches_cost_about_ten_times_as_much(find):
+    mails, steps = selection.Selection(prefix="mail-", states=["Succeeded"]), []
+    for stored in (200, 2_000):
+        with closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
+            filtered_lists.fill(db, stored)
+            with counting(db) as cost:
+                pages = [complete(db, find(db, mails, None, 50))]
+                while pages[-1].cursor is not None:
+                    pages.append(complete(db, find(db, mails, pages[-1].cursor, 50)))
+        assert sum(len(each.rows) for each in pages) == stored
+        steps.append(cost.steps)
+    assert steps[1] < 13 * steps[0]
