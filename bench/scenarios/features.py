@@ -19,7 +19,7 @@ TARGET: Final = at_most(13)
 """Linear growth, with room for noise."""
 WARM_UP_SIZE: Final = 7
 MIN_JUDGED_MS: Final = 200
-"""The CPU time of other processes is counted in ticks of 10 ms, so a shorter step has no verdict."""
+"""The voters' periodic work counts too, so a shorter step has no verdict."""
 
 
 def run(folder: Path, size: int) -> None:

@@ -122,7 +122,8 @@ class ClientSteps:
         }
 
     def _use_manual_runs(self) -> None:
-        name, runs = f"{self._namespace}/refunds", self._size // SERIAL_SHARE
+        """The schedule has its own namespace, so that the verdicts of jobs are timed without those of its runs."""
+        name, runs = f"{self._namespace}-manual/refunds", self._size // SERIAL_SHARE
         self._client.put_schedule(name, task=fencepost.call(tasks.refund, self._size), every="30d", required=True)
         with self._timed("Trigger one failing schedule repeatedly"):
             for _ in range(runs):
@@ -136,7 +137,7 @@ class ClientSteps:
         self._finish("refund", "Failed", self._size)
         with self._timed("List the verdicts of failed jobs"):
             items = list(self._client.decisions(namespace=self._namespace))
-            _expect("a decision for each job", len(items) >= self._size, wanted=True)
+            _expect("a decision for each job", len(items), self._size)
         with self._timed("Rerun them in bulk"):
             result = self._client.rerun_many(namespace=self._namespace, prefix="refund", may_have_run=True)
             _expect("the reruns", len(result.changed), self._size)
@@ -155,7 +156,7 @@ class ClusterSteps(ClientSteps):
     """Adds the HTTP API, the CLI and the console. The CLI runs in this process, because its start would hide growth."""
 
     def __init__(self, client: fencepost.Client, size: int, voters: Runners) -> None:
-        super().__init__(client, size, lambda: time.process_time() + voters.processes.total_cpu_s())
+        super().__init__(client, size, lambda: time.process_time() + voters.processes.total_live_cpu_s())
         self._voters, self._session = voters, console.sign_in(voters)
 
     @override
@@ -197,8 +198,10 @@ class ClusterSteps(ClientSteps):
         self._call("List the verdicts", f"decisions --{scope}")
         rerun = f"rerun --{scope} --prefix refund --may-have-run"
         self._call("Preview a bulk rerun", f"{rerun} --dry-run")
-        self._call("Rerun in bulk", rerun)
-        self._finish("refund", "Failed", self._size)
+        # Early batches run while later ones are sent, so only the time until all have finished compares between sizes.
+        with self._timed("CLI: Rerun in bulk"):
+            self._run_command(rerun)
+            self._finish("refund", "Failed", self._size)
 
     def _get(self, title: str, path: str) -> None:
         port = self._voters.ports[leader_of(self._voters)]
@@ -210,11 +213,15 @@ class ClusterSteps(ClientSteps):
             _request(self._session.port, path, self._session.headers)
 
     def _call(self, title: str, *lines: str) -> None:
-        config, output = self._voters.cluster / "operator.toml", io.StringIO()
-        with self._timed(f"CLI: {title}"), redirect_stdout(output), redirect_stderr(output):
+        with self._timed(f"CLI: {title}"):
             for line in lines:
-                if main([*line.split(), "--config", str(config)]) != 0:
-                    raise Failed(f"`fencepost {line}` printed: {output.getvalue()[-800:]}")
+                self._run_command(line)
+
+    def _run_command(self, line: str) -> None:
+        with redirect_stdout(io.StringIO()) as output, redirect_stderr(output):
+            code = main([*line.split(), "--config", str(self._voters.cluster / "operator.toml")])
+        if code != 0:
+            raise Failed(f"`fencepost {line}` printed: {output.getvalue()[-800:]}")
 
 
 def _as_toml(schedule: dict[str, object]) -> str:

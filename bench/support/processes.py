@@ -99,6 +99,9 @@ class Processes:
     def total_cpu_s(self) -> float:
         return sum(map(self.cpu_s, self._running))
 
+    def total_live_cpu_s(self) -> float:
+        return sum(map(self.live_cpu_s, self._running))
+
     def cpu_s_by_pid(self, *names: str) -> dict[int, float]:
         """Return the CPU time of each live process by itself: the named ones, or else all, and their descendants."""
         found = {}
