@@ -31,7 +31,7 @@ PAGES: Final = "pages.txt"
 PAGE_TIMEOUT_S: Final = 180
 VIEW_EVERY_S: Final = 10
 """While work is in progress. A scrape or an open console repeats its requests about as often."""
-LEAD_S: Final = 25
+LEAD_S: Final = 45
 LEAD_PER_SCHEDULE_S: Final = 0.000_6
 """Together, the time for storing the schedules and starting the cluster before a burst."""
 RESTING_SHARE: Final = 0.15
@@ -267,7 +267,7 @@ def _wait_for_page_s(voters: Runners, word: str, since_s: float) -> float:
 def first_page_s(log: Path, word: str) -> float:
     """Return the Unix time of the first page with `word` in its subject, or inf."""
     pages = (line.partition(" ") for line in log.read_text(encoding="utf-8").split("\n")[:-1])
-    return min((float(sent_s) for sent_s, _, subject in pages if word in subject), default=math.inf)
+    return min((float(sent_s) for sent_s, _, subject in pages if word in subject.lower()), default=math.inf)
 
 
 def _cells(phase: Phase) -> list[str]:

@@ -67,6 +67,8 @@ def test_a_page_about_another_problem_does_not_count(tmp_path):
     assert first_page_s(log, "outstanding") == math.inf
     log.write_text(log.read_text() + "130.5 Required work is outstanding\n160.5 Required work is outstanding\n")
     assert first_page_s(log, "outstanding") == 130.5
+    log.write_text("190.5 Critical: Late required work: bench/customer-0\n")
+    assert first_page_s(log, "late") == 190.5
 
 
 @pytest.mark.parametrize("applied_ms", [-2_500, -1_001, -999, -1, 1, 1_500])
