@@ -21,7 +21,8 @@ from bench.support.table import print_line, table
 from fencepost.models.bulk import MAX_BATCH
 
 SLOTS: Final = 200
-_QUESTION: Final = re.compile(rb"Were these [\d,]+ done\? \[[a-z,?]+\] $")
+_PROMPT: Final = re.compile(rb"\? \[[a-z,?]+\] $")
+_GROUP_QUESTION: Final = re.compile(rb"Were these [\d,]+ done\?")
 _RECOVER: Final = "recover"
 _ON_TERMINAL: Final = "decisions"
 _AS_JSON: Final = "decisions --json"
@@ -82,7 +83,7 @@ def _fail_jobs(voters: runners.Runners, product: Product, orders: range) -> None
 
 
 def _measure(voters: runners.Runners, command: str) -> _Cost:
-    """Run a command on a pseudo-terminal until it exits, or asks about a group. Raises `Failed`."""
+    """Run a command on a pseudo-terminal until it exits or asks. Raises `Failed` unless `recover` asks about a group."""
     argv = [sys.executable, "-m", "fencepost", *command.split(), "--config", str(voters.cluster / "operator.toml")]
     environ, owner = {**voters.build.environ, "NO_COLOR": "1"}, leader_of(voters)
     keyboard, terminal = os.openpty()
@@ -90,15 +91,15 @@ def _measure(voters: runners.Runners, command: str) -> _Cost:
     with subprocess.Popen(argv, stdin=terminal, stdout=terminal, stderr=terminal, env=environ) as process:
         os.close(terminal)
         with suppress(OSError):  # Linux reports the other side's close as an error
-            while not _QUESTION.search(screen) and select.select([keyboard], [], [], TIMEOUT_S)[0]:
+            while not _PROMPT.search(screen) and select.select([keyboard], [], [], TIMEOUT_S)[0]:
                 piece = os.read(keyboard, 65_536)
                 screen, lines = screen[-1_000:] + piece, lines + piece.count(b"\n")
                 peak_mib = max(peak_mib, _peak_mib(process.pid))
         cost = _Cost(voters.processes.cpu_s(owner) - before_s, peak_mib, lines)
-        if has_asked := bool(_QUESTION.search(screen)):
+        if _PROMPT.search(screen):
             process.kill()
         os.close(keyboard)
-    if not (has_asked if command == _RECOVER else process.returncode == 0):
+    if not (_GROUP_QUESTION.search(screen) if command == _RECOVER else process.returncode == 0):
         raise Failed(f"fencepost {command} stopped at: {screen[-1_000:].decode(errors='replace')}")
     return cost
 
