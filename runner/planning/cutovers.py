@@ -159,6 +159,10 @@ def compare_rows(
     new = _new_side(successor.spec, times, former.side, now_ms, decided_ms)
     if former.side.recurring is None or unit_of(times[-1].trigger) is None:
         return None
+    if past_ms:  # they pass only when they are too late to catch up
+        late_ms = min(past_ms) + max_lateness_ms(successor.spec) + 1
+        coming_ms = _next_passing_ms(new._replace(passed_ms=max(new.passed_ms, now_ms)))
+        return _compare(former, new, times[-1])._replace(expires_ms=min(former.expires_ms, late_ms, coming_ms))
     if not _is_restarted(times[-1], now_ms):
         return _compare(former, new, times[-1])
     # Its first run is a whole interval away, which is short enough only soon after a former run.

@@ -205,7 +205,8 @@ def _check_without_cutover(context: Context, change: Change, after_ms: int = 0) 
     successor = edited_row(root_row, root_spec, head, context.cutover_of(root_spec))
     if root_spec is spec:
         successor = replace(successor, former_times=None)
-    past_ms = listed_past_times(root_spec, root_row, head)
+    # A new dependant does not follow the times that its upstream catches up.
+    past_ms = listed_past_times(spec, root_row, head) if root_spec is spec else []
     found = compare_rows(change.old_root, successor, head.now_ms, change.retiming, past_ms)
     if found is None:
         return Verdict()

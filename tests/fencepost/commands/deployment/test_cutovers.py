@@ -331,6 +331,28 @@ def test_below_version_13_a_listed_time_must_also_be_too_late_to_catch_up(tmp_pa
     assert finish(site) == ([6, 32, 56], [])
 
 
+@pytest.mark.parametrize("was_dependant", [False, True], ids=["below version 13", "without its upstream"])
+def test_a_listed_time_that_has_just_passed_catches_up_if_no_wait_is_needed(tmp_path, was_dependant):
+    site, times = Site(tmp_path), [at(6), at(30), at(54)]
+    site.live.version = 13 if was_dependant else 12
+    site.deploy(
+        file=[hourly("load", at=times), hourly("tick", **{"after": "load"} if was_dependant else {"at": times})]
+    )
+    site.advance(6, 7, 28.5, work=True)
+    site.deploy(file=[hourly("load", at=times), hourly("tick", at=[at(28), at(52), at(76)])])
+    assert finish(site) == ([6, 28, 52], [])
+
+
+def test_a_new_upstream_whose_listed_time_has_just_passed_must_wait(tmp_path):
+    site, chain = Site(tmp_path), [hourly("load", at=[at(28), at(52), at(76)]), hourly("tick", after="load")]
+    site.deploy(file=[hourly("tick", at=[at(6), at(30), at(54)])])
+    site.advance(6, 28.5, work=True)
+    assert f"after {at(30)}" in site.refused(file=chain, options="--force")
+    site.advance(30, work=True)
+    site.deploy(file=chain)
+    assert finish(site) == ([6, 30, 52], [])
+
+
 def test_a_later_start_records_the_first_date_of_an_eastern_zone(site):
     site.advance(10)
     site.deploy(file=[daily(6, timezone="Asia/Tokyo", start=at(40))])
