@@ -36,7 +36,14 @@ def list_modules():
         pathlib.Path(f"{command}.late").write_text(" ".join(late_modules()))
 """
 UNUSED_MODULES = {
-    "up": {"asyncio", "structlog", "fencepost.cli.shell", "fencepost.process.definitions", "fencepost.worker.ledger"},
+    "up": {
+        "asyncio",
+        "rich",
+        "structlog",
+        "fencepost.cli.shell",
+        "fencepost.process.definitions",
+        "fencepost.worker.ledger",
+    },
     "worker": {"aiohttp.web", "cryptography", "pdb", "fencepost.cli.shell", "fencepost.runner.checkpoint.apply"},
     "runner": {"rich", "cryptography", "fencepost.cli.shell", "fencepost.stdin"},
     "console": {"rich", "fencepost.cli.shell", "fencepost.runner.checkpoint.apply", "fencepost.runner.owner"},

@@ -69,18 +69,10 @@ def test_a_time_that_the_reader_must_copy_is_not_shortened(value: str) -> None:
     assert printed == f"it ran at Jan  3 06:00Z; write {value}"
 
 
-@pytest.mark.parametrize(
-    "what",
-    [
-        "import fencepost.process.voter.runner_process, fencepost.process.worker.worker_process",
-        "from fencepost.main import main; assert main({words}) == 0",
-    ],
-    ids=["a voter and a worker", "a command in a pipe"],
-)
-def test_rich_is_not_imported_without_a_terminal(tmp_path: Path, what: str) -> None:
+def test_rich_is_not_imported_without_a_terminal(tmp_path: Path) -> None:
     with ScriptedVoter(responds(list[RunForm], [RUN])) as voter:
         words = ["runs", "--config", write_operator_config(tmp_path, voter.url)]
-        program = f"import sys; {what.format(words=words)}; assert 'rich' not in sys.modules"
+        program = f"import sys, fencepost.main; assert fencepost.main.main({words}) == 0 and 'rich' not in sys.modules"
         done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     assert "\x1b" not in done.stdout
