@@ -39,6 +39,18 @@ def served_after(
     return json.encode(periods).decode() if periods else None
 
 
+def with_current_periods(served: str | None, stored: Schedule, now_ms: int) -> str | None:
+    """Add the periods that an immediate change has ended early. They skip nothing, but a later cutover awaits their end."""
+    periods = [] if served is None else json.decode(served, type=list[ServedPeriod])
+    kept = {(each.start_ms, each.end_ms) for each in periods}
+    ended = [
+        replace(each, until_ms=each.from_ms)
+        for each in stored.served_periods
+        if now_ms < each.end_ms and (each.start_ms, each.end_ms) not in kept
+    ]
+    return json.encode([*periods, *ended]).decode() if ended else served
+
+
 def _merge(periods: Sequence[ServedPeriod]) -> ServedPeriod:
     """Return one period that covers these. If one were dropped, a late rerun of its upstream could pay again."""
     from_ms = min(each.from_ms for each in periods)

@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.apply.deployment.plan import HAS_DEPENDANTS, Deployment
 from fencepost.runner.checkpoint.apply.deployment.pruning import GoneNames
 from fencepost.runner.checkpoint.apply.legacy import retimed_skips
-from fencepost.runner.checkpoint.apply.legacy.served_periods import served_after
+from fencepost.runner.checkpoint.apply.legacy.served_periods import served_after, with_current_periods
 from fencepost.runner.checkpoint.apply.once import edits as once_edits
 from fencepost.runner.checkpoint.apply.once.omitting_edits import store_omissions
 from fencepost.runner.checkpoint.apply.recovery.freeze import FROZEN
@@ -443,6 +443,8 @@ def _build_edit(
     served = served_after(commit, op.review or None, found, spec, stored)
     if stored is not None and cutover is not None and cutover.splice.until_ms > commit.now_ms:
         served = stored.served  # they belong to the former times, which stay
+    elif stored is not None and cutover is not None:
+        served = with_current_periods(served, stored, commit.now_ms)
     edit = msgspec.structs.replace(edit, served=served)
     is_replacement = spec.full_name in found.replaced
     until_ms = predecessors.until_ms_after(

@@ -268,7 +268,8 @@ def _warn_of_effects(change: Change, found: Comparison, after_ms: int, decided_m
     lost = _periods_between(row, found.old, passed_ms, former_ms or 0)
     # Under `shift`, a period can lose its run to a new time that has passed. That one is no further run.
     repeat = Code.IMMEDIATE_UNDER_ONCE if spec.once else Code.IMMEDIATE_REPEAT
-    for code, periods, others in ((repeat, gained, lost), (Code.IMMEDIATE_GAP, lost, gained if has_run_early else {})):
+    made_up = gained if has_run_early or not (spec.shift or row.is_shifted) else {}
+    for code, periods, others in ((repeat, gained, lost), (Code.IMMEDIATE_GAP, lost, made_up)):
         compared = islice(periods.items(), MAX_PER_PERIOD // 2)  # `others` may stop short of the later ones
         for facts in islice((facts for period, facts in compared if period not in others), _MAX_NAMED):
             yield Finding(code, spec.qualified_name, facts)

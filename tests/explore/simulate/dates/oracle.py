@@ -89,7 +89,7 @@ class Oracle:
         assert outcome == "succeeded", launch
 
     def announced(self, runs):
-        """Record the next runs that an apply printed. A former time may stay only if the new one has passed."""
+        """Record the next runs that an apply printed. A former time may stay only if it or the new one has passed."""
         self.next_runs.announced(runs)
         new = self.files[-1]
         if len(runs) != 2:
@@ -97,7 +97,7 @@ class Oracle:
         for at in (each for each in runs if not new.between(each, each)):
             self.counts["former times that were printed"] += 1
             passed = max(self._now(), self._decided_until)
-            if self._has_periods and all(new.time_in(period) > passed for period in self.periods_of(at, at)):
+            if self._has_periods and passed < min([at, *map(new.time_in, self.periods_of(at, at))]):
                 self._report(f"a former time stays, although the new time of its period is still to come: {at}")
 
     def forced(self, repeats, gaps):

@@ -407,6 +407,13 @@ def test_a_repeat_that_release_0_12_has_marked_is_still_skipped_after_a_further_
     assert finish(site) == ([6, 33, 57], [])
 
 
+def test_a_day_that_release_0_12_has_marked_stays_served_after_an_immediate_edit(site):
+    site.move_as_0_12(daily(7))
+    site.deploy(file=[daily(5)], options="--immediately")
+    site.deploy(file=[daily(9)])
+    assert finish(site) == ([6, 33, 57], [])
+
+
 @pytest.mark.parametrize(("settings", "now"), [({}, 8), (ONCE, 8), (ONCE, 9.5)])
 def test_a_first_day_that_release_0_12_left_out_runs_only_by_its_backfill(tmp_path, settings, now):
     site, (skipped_ms, former_ms) = Site(tmp_path), (NOW_MS + hour * HOUR_MS for hour in (6, 9))
