@@ -21,7 +21,7 @@ from fencepost.runner.schedule_spec import FullName
 
 
 class JobRow(Struct, frozen=True, gc=False, kw_only=True):
-    """The columns of `schedules` that a new job sets. `schema.py` defines them."""
+    """The columns of `schedules` that a new job sets. `schema_tables.py` defines them."""
 
     schedule_id: str
     namespace: str
