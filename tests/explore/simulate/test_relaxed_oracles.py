@@ -432,6 +432,16 @@ CASES = {
         never_wait,
         "is not paid",
     ),
+    "day after a backfill has used up `max_runs`": (
+        daily(
+            (-8, "edit", {"further_runs": 1}),
+            (-8, "backfill", "payment", 12, False),
+            (12, "edit", {}),
+            (55, "edit", {"hour": 5}),
+        ),
+        never_wait,
+        "is not paid",
+    ),
     "day that a start removes once `max_runs` is gone": (
         daily(
             (10, "edit", {"hour": 5, "start_in_hours": 60, "further_runs": 1}),

@@ -381,7 +381,9 @@ class Bank:
 
     def _most_runs(self):
         counts = Counter(each.account for each in self._dues if each.local <= self._now())
-        return max(counts.values(), default=0) + len(self.triggers)
+        scheduled = {each.day for each in self._launches if not each.is_manual}
+        backfilled = scheduled - {each.local.date() for each in self._dues}  # such as a day before the creation
+        return max(counts.values(), default=0) + len(self.triggers) + len(backfilled)
 
     def _may_have_ended(self, terms):
         return terms.max_runs is not None and self._most_runs() >= terms.max_runs
