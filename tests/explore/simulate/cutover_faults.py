@@ -42,6 +42,10 @@ def doubt_every_former_time(patch):
     patch.setattr(cutovers.Comparison, "lost_until_ms", lost_until_ms)
 
 
+def doubt_no_former_time(patch):
+    patch.setattr(cutovers.Comparison, "lost_until_ms", lambda *_: 0)
+
+
 def wait_beyond_a_skipped_time(patch):
     decided = cutovers._decided_times_ms
 

@@ -29,6 +29,7 @@ from tests.explore.simulate.cutover_faults import (
     always_wait,
     count_omitted_times,
     doubt_every_former_time,
+    doubt_no_former_time,
     never_wait,
     print_later_runs,
     refuse_no_dropped_run,
@@ -326,6 +327,11 @@ CASES = {
         payroll_plan(MONDAY, NEXT, (FRIDAY, 9, "lose_history", 48, None), (56, 9, "edit", {"days": "25"})),
         doubt_every_former_time,
         "did not start on its day",
+    ),
+    "lost payday whose former time a replaced edit brings back": (
+        payroll_plan(MONDAY, NEXT, (FRIDAY, 9, "edit", {"hour": 23}), (SUNDAY, 12, "lose_history", 14, {"hour": 0})),
+        doubt_no_former_time,
+        "2 paydays",
     ),
     "former payday of a week after lost history": (
         payroll_plan("fri", NEXT, (FRIDAY, 9, "lose_history", 12, None), (MONDAY, 9, "edit", {"days": "wed"})),

@@ -211,7 +211,8 @@ class Bank:
         ]
         decided = [*self._debts, *self._excused, *self._reopened, forecast.unshifted_until, self._doubted_until()]
         current = period_of(terms.per, max([*passed, *decided]))
-        early = [each for each in forecast.times if each > now and each.date() in self._debts]
+        # A replaced edit can bring back another time of a lost date, and `next` then lists that one as skipped.
+        early = [each for each in forecast.times if each > now and each.date() in self._debts.keys() - lost]
         forecast.retime(terms, now, list(map(self._with_zone, listed)))
         for former in (each for each in forecast.times if each > now and not terms.has_time(each)):
             self.counts["former paydays that stayed"] += 1
