@@ -328,10 +328,7 @@ def _consecutive_plans(
     for _ in range(max_plans):
         try:
             timing = stored_timing(row)
-            after_ms, until_ms = _next_stretch(row, watermark_ms, now_ms)
-            step = _forced_plan(row, timing, after_ms, until_ms, skip_cutoffs) or plan(
-                timing, catch_up_at(row, timing, until_ms), after_ms, until_ms, behind_ms
-            )
+            step = _plan_stretch(row, timing, watermark_ms, now_ms, skip_cutoffs, behind_ms)
             delayed = (
                 jittered_starts_ms(row.spec, row.schedule_id, timing, max_lateness_ms(row.spec), step.due)
                 if row.spec.jitter_ms
@@ -396,6 +393,18 @@ def _times_inside(timing: Timing, missed: Sequence[Missed]) -> tuple[int, ...]:
             inside = islice(occurrences(timing, each.first_ms - 1), each.count)
             times_ms += (occurrence.at_ms for occurrence in inside if occurrence.at_ms <= each.last_ms)
     return tuple(times_ms)
+
+
+def _plan_stretch(
+    row: Schedule, timing: Timing, watermark_ms: int, now_ms: int, skip_cutoffs: Sequence[Cutoff], behind_ms: int | None
+) -> Plan:
+    """Plan from the watermark to now, or to the next early span. Lateness is measured at `now_ms` in both cases."""
+    after_ms, until_ms = _next_stretch(row, watermark_ms, now_ms)
+    bounded = replace(timing, end_ms=until_ms) if until_ms < now_ms and timing.is_within_end(until_ms) else timing
+    step = _forced_plan(row, bounded, after_ms, now_ms, skip_cutoffs) or plan(
+        bounded, catch_up_at(row, timing, now_ms), after_ms, now_ms, behind_ms
+    )
+    return step if step.until_ms <= until_ms else Plan(until_ms, step.missed, step.due, step.caught_up, until_ms)
 
 
 def _next_stretch(row: Schedule, watermark_ms: int, now_ms: int) -> tuple[int, int]:

@@ -1,5 +1,8 @@
 import itertools
 
+import pytest
+from msgspec.structs import replace
+
 from fencepost.runner.calendar.planning import MAX_COUNTED
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.planning.due_schedules import (
@@ -11,7 +14,7 @@ from fencepost.runner.planning.due_schedules import (
     plan_catch_up,
     plan_due,
 )
-from fencepost.runner.schedule_spec import AnyOf, Cron, Every, Missed
+from fencepost.runner.schedule_spec import AnyOf, CatchUp, Cron, Every, Missed
 from tests.support.rows import MINUTE_MS, NOON_MS, schedule
 
 HOUR_MS = 60 * MINUTE_MS
@@ -88,3 +91,16 @@ def test_a_long_catch_up_is_chained_and_reports_when_incomplete() -> None:
     assert not reached
     assert len(many) == MAX_CHAINED
     assert isinstance(many[0].missed[0], Missed)
+
+
+@pytest.mark.parametrize(("late_min", "runs"), [(25, True), (70, False)])
+def test_lateness_before_an_early_span_is_measured_at_the_present_time(late_min: int, *, runs: bool) -> None:
+    at_ms = NOON_MS + 50 * MINUTE_MS
+    span_ms = at_ms + 5_000
+    row = schedule("s1", Cron("50 12 * * *"), early_spans=f"[[{span_ms}, {span_ms + MINUTE_MS}]]")
+    row = replace(row, spec=replace(row.spec, catch_up=CatchUp(window_s=3_600, policy="latest", limit=100)))
+    (op, *_), reached = plan_catch_up(row, at_ms + late_min * MINUTE_MS)
+    assert reached
+    assert op.until_ms == span_ms - 1
+    assert op.due == ((at_ms,) if runs else ())
+    assert op.missed == (() if runs else (Missed(at_ms, at_ms, 1, "missed_window"),))
