@@ -6330,17 +6330,17 @@ components:
       - schedule
       properties:
         kind:
-          description: '`inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`,
-            `possible_copy`, `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined`, `frozen_upstream`,
-            `repeated_time`, `omitted_copy`, `more_runs`, `skipped_date`, `shifted_period` or `omitted_period`.
-            Later releases may add kinds.'
+          description: '`inferred_rename`, `repeated_period`, `omitted_period`, `lost_restraint`, `moved_work`,
+            `possible_copy`, `other_namespace`, `overwritten`, `redefined`, `frozen_upstream`, `repeated_time`,
+            `omitted_copy` or `more_runs`. Later releases may add kinds, and a result that an earlier release stored
+            can have others.'
           type: string
         schedule:
           type: string
         other:
           description: the schedule that `schedule` replaces or may copy. For `repeated_period` and `more_runs`,
-            it is the upstream; for `redefined`, the upstream whose unfinished run is no longer awaited; for `frozen_upstream`,
-            the one whose due occurrences are left out; and if a dependant loses occurrences, its new upstream.
+            it is the upstream; for `redefined`, the upstream whose unfinished run is no longer awaited; and for
+            `frozen_upstream`, the one whose due occurrences are left out.
           type:
           - string
           - 'null'
@@ -6365,8 +6365,7 @@ components:
           - string
           - 'null'
         start:
-          description: the first new occurrence that does not repeat a day or other period. For `skipped_period`,
-            the `start` or `origin` setting that causes the gap, if one does.
+          description: the `start` that prevents a `repeated_period` or an `omitted_period`.
           type:
           - string
           - 'null'
@@ -6381,19 +6380,18 @@ components:
           - string
           - 'null'
         needs_force:
-          description: that backfill needs `force`, because an earlier run may have done its work.
+          description: set only in a result that an earlier release stored.
           type: boolean
         skipped:
-          description: for `repeated_period`, the schedules that are not idempotent, and will skip the repeat.
+          description: set only in a result that an earlier release stored.
           type: array
           items:
             type: string
         last_skipped:
-          description: the schedules in `skipped` skip the occurrences from `new_time` to this one.
+          description: set only in a result that an earlier release stored.
           type: string
         dates:
-          description: local dates, as `FIRST` or `FIRST..LAST`. For `omitted_period`, those that get no run under
-            `once`; for `repeated_period`, those of a period whose one run has yet to succeed.
+          description: for `omitted_period`, the local dates that get no run, as `FIRST` or `FIRST..LAST`.
           type: string
     CommandTarget:
       description: A command to run on the worker's host; argv is never passed through a shell.

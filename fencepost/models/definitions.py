@@ -358,25 +358,23 @@ class Caution(Struct, frozen=True, omit_defaults=True):
     """A guess that an apply makes, or work that it may repeat or drop. Each is also a warning, and `strict` refuses it.
 
     Attributes:
-        kind: `inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`, `possible_copy`,
-            `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined`, `frozen_upstream`, `repeated_time`,
-            `omitted_copy`, `more_runs`, `skipped_date`, `shifted_period` or `omitted_period`. Later releases may add kinds.
+        kind: `inferred_rename`, `repeated_period`, `omitted_period`, `lost_restraint`, `moved_work`, `possible_copy`,
+            `other_namespace`, `overwritten`, `redefined`, `frozen_upstream`, `repeated_time`, `omitted_copy` or
+            `more_runs`. Later releases may add kinds, and a result that an earlier release stored can have others.
         other: the schedule that `schedule` replaces or may copy. For `repeated_period` and `more_runs`, it is the
-            upstream; for `redefined`, the upstream whose unfinished run is no longer awaited; for `frozen_upstream`,
-            the one whose due occurrences are left out; and if a dependant loses occurrences, its new upstream.
+            upstream; for `redefined`, the upstream whose unfinished run is no longer awaited; and for
+            `frozen_upstream`, the one whose due occurrences are left out.
         restraint: what kept `other` from running freely: `paused`, `held`, `max_runs` or `unfinished_run`.
         set: the group of definitions (`apply --set`) whose schedule this apply overwrites.
         old_time: the occurrence of the old trigger that is repeated or dropped.
         new_time: the next occurrence of the new trigger.
-        start: the first new occurrence that does not repeat a day or other period. For `skipped_period`, the `start` or
-            `origin` setting that causes the gap, if one does.
+        start: the `start` that prevents a `repeated_period` or an `omitted_period`.
         first_missed: the first occurrence to backfill, if there is one.
         last_missed: the last occurrence to backfill.
-        needs_force: that backfill needs `force`, because an earlier run may have done its work.
-        skipped: for `repeated_period`, the schedules that are not idempotent, and will skip the repeat.
-        last_skipped: the schedules in `skipped` skip the occurrences from `new_time` to this one.
-        dates: local dates, as `FIRST` or `FIRST..LAST`. For `omitted_period`, those that get no run under `once`; for
-            `repeated_period`, those of a period whose one run has yet to succeed.
+        needs_force: set only in a result that an earlier release stored.
+        skipped: set only in a result that an earlier release stored.
+        last_skipped: set only in a result that an earlier release stored.
+        dates: for `omitted_period`, the local dates that get no run, as `FIRST` or `FIRST..LAST`.
     """
 
     kind: str
