@@ -6332,8 +6332,8 @@ components:
         kind:
           description: '`inferred_rename`, `repeated_period`, `omitted_period`, `lost_restraint`, `moved_work`,
             `possible_copy`, `other_namespace`, `overwritten`, `redefined`, `frozen_upstream`, `repeated_time`,
-            `omitted_copy` or `more_runs`. Later releases may add kinds, and a result that an earlier release stored
-            can have others.'
+            `omitted_copy` or `more_runs`; below cluster version 13, also `concurrent_retiming`. Later releases
+            may add kinds, and a result that an earlier release stored can have others.'
           type: string
         schedule:
           type: string

@@ -360,7 +360,8 @@ class Caution(Struct, frozen=True, omit_defaults=True):
     Attributes:
         kind: `inferred_rename`, `repeated_period`, `omitted_period`, `lost_restraint`, `moved_work`, `possible_copy`,
             `other_namespace`, `overwritten`, `redefined`, `frozen_upstream`, `repeated_time`, `omitted_copy` or
-            `more_runs`. Later releases may add kinds, and a result that an earlier release stored can have others.
+            `more_runs`; below cluster version 13, also `concurrent_retiming`. Later releases may add kinds, and a
+            result that an earlier release stored can have others.
         other: the schedule that `schedule` replaces or may copy. For `repeated_period` and `more_runs`, it is the
             upstream; for `redefined`, the upstream whose unfinished run is no longer awaited; and for
             `frozen_upstream`, the one whose due occurrences are left out.
