@@ -25,8 +25,9 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.dependants import predecessors
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.local_dates import period_dates
+from fencepost.runner.local_dates import local_date, period_dates
 from fencepost.runner.management.deployment.checks.chains import root_after_apply, work_after_apply
+from fencepost.runner.management.deployment.checks.later_starts import left_out_periods
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms.due_times import past_until_ms, without_skips
@@ -43,7 +44,7 @@ from fencepost.runner.planning.cutovers import (
 from fencepost.runner.planning.edited_rows import edited_row
 from fencepost.runner.planning.shift.moves import upcoming
 from fencepost.runner.planning.shift.pauses import unexcused
-from fencepost.runner.schedule_spec import MAX_MOVE_MS, After, Manual, ScheduleSpec, counts_from_apply
+from fencepost.runner.schedule_spec import MAX_MOVE_MS, After, Manual, Omission, ScheduleSpec, counts_from_apply
 
 _MAX_ZONE_DIFFERENCE_MS: Final = 26 * 3_600_000
 _MAX_NAMED: Final = 4
@@ -225,6 +226,10 @@ def _judge_switch(
     if dropped := list(_dropped_by_start(change, found)):
         after_ms = max(dropped[-1], found.old.last_until((successor.spec.start_ms or 0) - 1) or 0)
         return Verdict([Finding(Code.UPSTREAM_MUST_WAIT, spec.qualified_name, {"after": format_timestamp(after_ms)})])
+    if omitted_ms := max((each.at_ms for each in _dropped_omissions(change, head.now_ms)), default=0):
+        later = compare_rows(change.old_root, successor, omitted_ms + 1, change.retiming) or found
+        after_ms = max(omitted_ms, later.boundary.cutover_ms // 1000 * 1000)
+        return Verdict([Finding(Code.UPSTREAM_MUST_WAIT, spec.qualified_name, {"after": format_timestamp(after_ms)})])
     are_frequent = [unit_in(each) is Unit.MINUTE for each in (found.old.recurring, found.new.recurring) if each]
     if all(are_frequent):
         return Verdict()  # nobody could apply it in the right second
@@ -253,6 +258,13 @@ def _dropped_by_start(change: Change, found: Comparison) -> Iterator[int]:
         yield from (first_ms, found.new.last_until(start_ms - 1) or first_ms)
 
 
+def _dropped_omissions(change: Change, now_ms: int) -> list[Omission]:
+    """Return the periods that an older release left out, and that would never be recorded because `after` changes."""
+    if not change.concerns_after or change.source.deleted_ms is not None:
+        return []
+    return [each for each in left_out_periods(change.old_root) if each.at_ms > now_ms]
+
+
 def _warn_of_effects(change: Change, found: Comparison, after_ms: int, decided_ms: int) -> Iterator[Finding]:
     """Name the periods that a change repeats or leaves out because it does not wait.
 
@@ -275,6 +287,11 @@ def _warn_of_effects(change: Change, found: Comparison, after_ms: int, decided_m
             yield Finding(code, spec.qualified_name, facts)
     for at_ms in _dropped_by_start(change, found):
         yield Finding(Code.IMMEDIATE_GAP, spec.qualified_name, _period_facts(found.new, at_ms))
+    for each in _dropped_omissions(change, after_ms):
+        period = period_label(each.per, period_dates(each.per, local_date(each.at_ms, each.utc_offset_s)).first)
+        if period not in gained and period not in lost:
+            facts = {"period": period, "at": format_timestamp(each.at_ms)}
+            yield Finding(Code.IMMEDIATE_GAP, spec.qualified_name, facts)
 
 
 def _doubt_repeats(change: Change, found: Comparison, effects: Sequence[Finding], now_ms: int) -> Verdict:
@@ -351,7 +368,9 @@ def _idle_former_times(context: Context, change: Change, found: Comparison) -> I
 
 
 def _is_passed_over(row: Schedule, at_ms: int, now_ms: int) -> bool:
-    """Return whether a past occurrence has certainly not run, unless it has a record."""
+    """Return whether a past occurrence's work has certainly not run, unless it has a record."""
+    if any(each.start_ms <= at_ms < each.end_ms and each.holders != () for each in row.served_periods):
+        return False  # it had another time under 0.12.0 or an earlier release
     # Other times were in force before the known ones, so the lack of a record shows nothing.
     is_known = max(known_since_ms(row), coverage_of(row).created_ms) < at_ms <= now_ms and not is_pruned(row, at_ms)
     return is_known and (at_ms <= row.watermark_ms or _is_excused(row, at_ms, now_ms))

@@ -144,13 +144,17 @@ def _omitted_by_start(new: Timing, after_ms: int) -> Iterator[Omission]:
         after_ms = max(at_ms, before_date_ms(unstarted, day_of(new, at_ms) + timedelta(days=1)))
 
 
+def left_out_periods(row: Schedule) -> Iterator[Omission]:
+    """Yield the periods that a change of times left out under 0.12.0 or an earlier release."""
+    for each in row.omissions:
+        own = next_run(replace(whole_timing(row), start_ms=None), each.at_ms - 1)
+        if own is None or own.at_ms != each.at_ms:  # otherwise only `start` removes it
+            yield each
+
+
 def _repairs_to_keep(source: Schedule, new: Timing, after_ms: int) -> Iterator[Omission]:
-    """Yield the periods that a change of times left out under 0.12.0 or an earlier release, if they still have no run."""
-    unstarted = replace(whole_timing(source), start_ms=None)
-    for each in source.omissions:
-        own = next_run(unstarted, each.at_ms - 1)
-        if own is not None and own.at_ms == each.at_ms:
-            continue  # only `start` removes it
+    """Yield the `left_out_periods` that still have no run."""
+    for each in left_out_periods(source):
         dates = _dates_of(each)
         coming = next_run(new, max(after_ms, before_date_ms(new, dates.first)))
         if coming is None or day_of(new, coming.at_ms) > dates.last:
