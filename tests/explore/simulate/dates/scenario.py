@@ -307,5 +307,9 @@ class DateScenario(Deployment):
             body |= {key: words[words.index(f"--{key}") + 1] for key in ("from", "to")}
             body["include_skipped"] = "--include-skipped" in words
         self.oracle.counts[f"pasted {verb}s"] += 1
-        await self._require(verb, body)
+        accepted, reply = await self._post(verb, body)
+        if not accepted:  # after a restore, each new owner first waits for the workers' polls
+            assert "retry_after_s" in reply, reply
+            await self._wait(reply["retry_after_s"])
+            await self._require(verb, body)
         await self._wait(30)
