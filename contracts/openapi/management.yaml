@@ -1137,8 +1137,8 @@ paths:
       - name: changes
         in: query
         required: false
-        description: Only users' requests, and changes of the cluster's owner. The events of one change stay together,
-          so a page may exceed `limit`.
+        description: Only users' requests, and changes of the cluster's owner. Up to 1,000 events of one change
+          stay together, so a page may exceed `limit`.
         schema:
           type: boolean
           default: false

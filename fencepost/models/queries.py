@@ -253,8 +253,8 @@ class EventsQuery(Struct, kw_only=True):
     Attributes:
         run_id: Filter by run.
         schedule: NAMESPACE/NAME: only changes to this schedule's definition and, with `changes`, to its runs and skips.
-        changes: Only users' requests, and changes of the cluster's owner. The events of one change stay together, so a
-            page may exceed `limit`.
+        changes: Only users' requests, and changes of the cluster's owner. Up to 1,000 events of one change stay
+            together, so a page may exceed `limit`.
         before: Or pass an event's `revision`, to list the events before it.
     """
 

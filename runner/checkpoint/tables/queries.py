@@ -73,6 +73,9 @@ _BUSY_WORKERS: Final = f"""
         {_NEXT_BUSY} '' UNION ALL SELECT ({_NEXT_BUSY} name) FROM found WHERE name IS NOT NULL
     ) SELECT name FROM found WHERE name IS NOT NULL"""
 
+MAX_EXTRA_EVENTS: Final = 1_000
+"""Enough for the schedules of the largest apply. A restore has an event for each unfinished run, without a bound."""
+
 Condition = tuple[object, ...]
 """An SQL fragment followed by its parameters."""
 
@@ -443,7 +446,8 @@ def events(
     """Return a page of audit events, newest first.
 
     Args:
-        changes: only requested changes. A revision's events stay together, so the page may exceed `limit`.
+        changes: only requested changes. To keep a revision's events together, the page may exceed `limit` by
+            `MAX_EXTRA_EVENTS`.
     """
     older = () if before is None else (("(revision, ordinal) < (?, ?)", before.revision, before.ordinal),)
     where, values = _where({"run_id": run_id}, (*older, *(((CHANGES,),) if changes else ())))
@@ -461,7 +465,8 @@ def events(
     if changes and len(found) == limit:
         of_last = ("revision = ? AND ordinal < ?", found[-1].revision, found[-1].ordinal)
         where, values = _where({"run_id": run_id}, (of_last, (f"({' OR '.join((CHANGES, *LATER_CHANGES))})",)))
-        found += [Event(*row) for row in db.execute(f"{SELECT_EVENTS} {where} ORDER BY ordinal DESC", values)]
+        rest = db.execute(f"{SELECT_EVENTS} {where} ORDER BY ordinal DESC LIMIT ?", (*values, MAX_EXTRA_EVENTS))
+        found += [Event(*row) for row in rest]
     return found
 
 

@@ -66,7 +66,7 @@ def list_events(
     """Return audit events, newest first. With a namespace or schedule filter, a page can be short.
 
     Args:
-        changes: only requested changes. A revision's events stay together, so the page may exceed `limit`.
+        changes: only requested changes. The page may exceed `limit`; see `queries.events`.
         full_name: only changes to this schedule's definition and, with `changes`, to its runs and skips.
 
     Raises:

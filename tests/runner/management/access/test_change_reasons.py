@@ -3,6 +3,8 @@
 import pytest
 
 from fencepost.cluster.http.auth import Principal
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.api.access import event_routes
 from tests.support.live_management import NAME, TICK, change, live_cluster
 from tests.support.management import TENANT, VIEWER, decoded
 
@@ -55,6 +57,23 @@ async def test_the_events_of_one_change_stay_on_one_page(who: Principal) -> None
         before = {"before": reply.headers["Fencepost-Next"]}
     assert pages[0] == ["disable", *["apply"] * 5]
     assert [op for page in pages[1:] for op in page] == (["acquire"] if who is VIEWER else [])
+
+
+@pytest.mark.parametrize("who", [VIEWER, TENANT])
+async def test_a_change_with_too_many_events_continues_on_the_next_page(who, monkeypatch) -> None:
+    monkeypatch.setattr(queries, "MAX_EXTRA_EVENTS", 2)
+    monkeypatch.setattr(event_routes, "SLICE_ROWS", 2)
+    owner, _, _ = live_cluster()
+    await change(owner, "/v1/apply", {"schedules": [TICK | {"name": f"s{n}"} for n in range(9)]}, 1)
+    pages, before = [], {}
+    while True:
+        reply = await owner.ask("GET", "/v1/events", principal=who, changes="true", limit="2", **before)
+        pages.append([each["fact"]["name"] for each in decoded(reply) if each["op"] == "apply"])
+        if "Fencepost-Next" not in reply.headers:
+            break
+        before = {"before": reply.headers["Fencepost-Next"]}
+    assert max(map(len, pages)) == 4
+    assert sorted(name for page in pages for name in page) == [f"s{n}" for n in range(9)]
 
 
 async def test_a_run_event_names_its_schedule() -> None:
