@@ -32,9 +32,9 @@ ENVIRON = {**os.environ, "PYTHONPATH": str(ROOT), "SSL_CERT_FILE": os.devnull}
 """Import from this checkout, and skip the system CA bundle, which is unused and takes a tenth of startup time."""
 PRELOADED = {
     "runner": ("fencepost.main", "fencepost.commands.runner", "fencepost.process.voter.runner_process"),
-    "worker": ("fencepost.main", "fencepost.commands.run_worker", "fencepost.process.worker.worker_process"),
+    "worker": ("fencepost.main", "structlog", "fencepost.process.worker.worker_process"),
 }
-"""The modules that each server imports at its start, in that order."""
+"""The modules that each server imports at its start, in that order. The previous release must have them too."""
 HANG_S = 60.0
 """A step that takes this long is assumed to hang."""
 MAX_POLL_INTERVAL_S = 0.2
