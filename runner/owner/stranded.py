@@ -292,9 +292,10 @@ class StrandedWatch:
             return {}
         survey = self.latest
         if survey is None or (survey.slices == 1 and survey.schedules <= MAX_FRESH_SCHEDULES):
-            fresh = self._new_survey()
-            fresh.advance(db, fleet, now_ms)
-            survey = fresh if fresh.position is None else self._main.current or fresh
+            survey = self._main.current  # if there is one, a slice is not enough
+            if survey is None:
+                survey = self._new_survey()
+                survey.advance(db, fleet, now_ms)
         groups, of_jobs = dict(survey.groups), self._jobs and (self._jobs.latest or self._jobs.current)
         for key, jobs in of_jobs.groups.items() if of_jobs else ():  # both surveys count the soonest jobs
             if survey.has_counted_jobs(key):

@@ -130,6 +130,19 @@ def test_a_large_cluster_is_counted_exactly_and_no_read_exceeds_a_slice(monkeypa
     scenario(check)()
 
 
+def test_a_status_reads_no_slice_while_a_long_survey_follows_a_short_one(monkeypatch):
+    monkeypatch.setattr(stranded, "SLICE_ROWS", 2)
+
+    async def check(one, worker):
+        await one.apply(*(tick(f"s{n}", 86_400, target=TaskTarget("post")) for n in range(100)))
+        await serve(worker, 8)
+        with monkeypatch.context() as patch:
+            patch.delattr(stranded, "read_waiting")
+            assert 2 < counts(one)["task", "post"][0] < 100
+
+    scenario(check)()
+
+
 def copy_job(db, copies):
     """Insert copies of the only job, which are due one after another."""
     changed = {"schedule_id": "'c' || n", "name": "'job:c' || n", "job_due_ms": "job_due_ms + n"}
