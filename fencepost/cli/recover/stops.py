@@ -175,7 +175,7 @@ def _ask_about_group(
 def _take_testimony(session: Session, account: Account, dialog: Dialog, statement: str) -> Testimony | None:
     dialog.show(
         "",
-        f"With the credential {account.label}, you state:",
+        f"Using {account.path or f'the credential {account.label}'}, you state:",
         Warn(f'  "{statement}"'),
         "This cannot be undone. It does not stop the job or undo its effects. If it is wrong, work can run twice.",
     )

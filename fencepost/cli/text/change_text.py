@@ -113,12 +113,12 @@ def _format_fields(result: Result[Struct]) -> Page:
         status = Bad("no run was created")
     if isinstance(value, Decided) and value.again:
         status = f"{status} (earlier request with this key)"
-    lines = [status, *_field_lines(result)]
+    lines: list[Part] = [status, *_field_lines(result)]
     if isinstance(value, Attested | IncarnationAttested | HostAttested):
         return [ByDestination(terminal=list(describe_attestation(value)), pipe=lines), *_attestation_hints(value)]
     if isinstance(value, Triggered) and value.queued_behind:
         withdraw = f"fencepost cancel {value.run_id} --pending"
-        label = "queued: it starts after the schedule's earlier runs have finished; to withdraw it"
+        label = "queued: it starts after the schedule's earlier runs have finished; to cancel it"
         lines.append(LabeledCommand(label, withdraw))
     if isinstance(value, Backfilled):
         lines += _backfill_hints(value.left)
@@ -205,12 +205,14 @@ def _describe_refused_rerun(run_id: str, code: str) -> str:
     return f"run {cell(run_id)} {why}; check its effects, then see `fencepost docs jobs/run-work-again#overrides`"
 
 
-def _field_lines(result: Result[Struct]) -> Iterator[str]:
+def _field_lines(result: Result[Struct]) -> Iterator[Part]:
     """Yield a `name: value` line for each response field or list item, except null and `_UNLISTED` fields."""
     decoded = structs.asdict(value) if (value := result.value_or_none) else {}
     for name, raw in result.json.items() if isinstance(result.json, dict) else ():
         field = decoded.get(name, raw)
-        if name not in _UNLISTED and field is not None:
+        if isinstance(value, Triggered) and name == "state" and field == "Pending":
+            yield ByDestination(pipe=[f"{name}: {field}"])  # every run that is not skipped begins in that state
+        elif name not in _UNLISTED and field is not None:
             label = _LABELS.get(name, name)
             yield from (f"{label}: {_describe_item(item)}" for item in (field if isinstance(field, list) else [field]))
 

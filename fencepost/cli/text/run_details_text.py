@@ -148,7 +148,7 @@ def _retry_properties(details: ShowForm) -> Iterator[tuple[str, object]]:
 
 def _describe_retry_policy(retry: RetryBody) -> str:
     if retry.attempts == 1:
-        return "1 attempt"
+        return "none"
     attempts = f"{retry.attempts} attempts" if retry.attempts else "until the deadline"
     backoff = f"backoff {retry.backoff_ms / 1_000:g} s, factor {retry.factor:g}, at most {retry.max_ms / 1_000:g} s"
     codes = f"; only after exit codes {', '.join(map(str, retry.on_exit_codes))}" if retry.on_exit_codes else ""
@@ -164,9 +164,10 @@ def _attempts_section(details: ShowForm) -> Iterator[Part]:
     output_label = "Result" if details.endpoint else "Last output"
     for attempt in details.attempts:
         has_exited = bool(details.process_exited) and attempt is details.attempts[-1]
+        which = f" of attempt {attempt.n}" if len(details.attempts) > 1 else ""
         if lines := list(_report_lines(attempt.reports, has_exited=has_exited)):
-            yield from ("", f"Evidence for attempt {attempt.n}:", *lines)
-        yield from _quoted_block(f"{output_label} of attempt {attempt.n}", attempt.tail)
+            yield from ("", f"Evidence{which}:", *lines)
+        yield from _quoted_block(f"{output_label}{which}", attempt.tail)
     for check in cause_checks(details.attempts):
         yield from ("", cell(check.instruction), ShellCommand(f"  {check.command}"))
 

@@ -42,7 +42,8 @@ def status(view: StatusForm, decisions: Sequence[DecisionForm] = (), *, may_have
     )
     generation = f", generation {view.generation}" if view.generation > 1 else ""  # only a restore raises it
     versions = f"Cluster version {view.cluster_version}{generation}, tzdata {view.tzdata}."
-    footer = ["", *_workers_section(view), "", f"Recorded runs: {runs or 'none'}.", _describe_backup(view), versions]
+    records = [f"Recorded runs: {runs or 'none'}.", _describe_backup(view)]
+    footer = ["", *_workers_section(view), "", *records, versions]
     summary, *problems = headline(view, decisions, may_have_more=may_have_more)
     voters: list[Part] = ["", _voters_table(view)]
     in_full = [*voters, *footer]
@@ -51,6 +52,8 @@ def status(view: StatusForm, decisions: Sequence[DecisionForm] = (), *, may_have
     if decisions or view.owner is None or _has_problem(view):
         rest = [*([] if are_voters_well else voters), *_summarize_workers(view)]
         rest += [] if view.owner else [versions]  # a cluster whose version is too old has no owner
+    elif is_single_server and _has_one_ordinary_worker(view):
+        rest = [*_summarize_workers(view), *records]  # a condition reports a pinned cluster version
     else:
         rest = footer if is_single_server else in_full
     return [
@@ -58,6 +61,12 @@ def status(view: StatusForm, decisions: Sequence[DecisionForm] = (), *, may_have
         *problems,
         ByDestination(terminal=rest, pipe=in_full),
     ]
+
+
+def _has_one_ordinary_worker(view: StatusForm) -> bool:
+    """Return whether slots and scopes explain nothing: the only worker serves all namespaces, and no run waits."""
+    scopes = [each.namespaces for each in view.workers or ()]
+    return scopes == [None] and not health.unseen_workers(view) and not view.runs.get("Pending")
 
 
 def _summarize_workers(view: StatusForm) -> Iterator[Part]:

@@ -122,12 +122,12 @@ def test_show_begins_with_the_next_step_and_quotes_what_a_job_reported() -> None
     parts = shown(attempts=[FULL], uncertainty_summary=["What happened.", "What it holds up."]).split("\n\n")
     next_step, *summary = parts[0].split("\n")
     assert ("`fencepost recover`" in next_step, summary) == (True, ["What happened.", "What it holds up."])
-    assert parts[3] == "Last output of attempt 1:\n  last\n  words"
+    assert parts[3] == "Last output:\n  last\n  words"
     text = shown(state="Cancelling", attempts=[FULL | {"state": "Cancelling", "unresolved": True}])
     assert "\n1  Cancelling, unresolved  worker1" in text
     report = {"at": "2026-03-29T01:00:05Z", "code": "quiet", "text": "stopped", "message": FULL["evidence"]}
     ended = shown(state="Quiesced", attempts=[FULL | {"state": "Quiesced", "reports": [report]}])
-    assert "Evidence for attempt 1:\n- 2026-03-29T01:00:05Z stopped: boot id changed ticket 7\ufffd[2J" in ended
+    assert "Evidence:\n- 2026-03-29T01:00:05Z stopped: boot id changed ticket 7\ufffd[2J" in ended
 
 
 def test_show_reports_what_a_pending_run_waits_for() -> None:
@@ -181,6 +181,34 @@ def test_status_shows_raft_counters_only_where_they_explain_a_problem(owner, pee
     assert ("APPLIED INDEX" in render_page(page, 200)) == has_indexes
     assert "epoch" not in plain(page)
     assert "APPLIED INDEX" in plain(page), "a pipe's columns are stable"
+
+
+@pytest.mark.parametrize(
+    ("workers", "runs", "has_details"),
+    [
+        ({"worker1": None}, {"Active": 1}, False),
+        ({"worker1": None}, {"Pending": 1}, True),
+        ({"worker1": ["shop"]}, {}, True),
+        ({"worker1": None, "worker2": None}, {}, True),
+    ],
+)
+def test_a_single_server_shows_slots_and_scopes_only_where_they_explain_something(workers, runs, has_details):
+    fields = {
+        "owner": "node1",
+        "voters": [{"name": "node1", "connected": True, "suffrage": "voter"}],
+        "workers": [{"name": name, "namespaces": scope, "pools": ["default"]} for name, scope in workers.items()],
+        "runs": runs,
+    }
+    page = status_text.status(build(StatusForm, STATUS | fields))
+    assert "worker1" in render_page(page, 200)
+    for detail in ("SLOTS", "pool default", "tzdata"):
+        assert (detail in render_page(page, 200), detail in plain(page)) == (has_details, True)
+
+
+@pytest.mark.parametrize(("state", "is_shown"), [("Pending", False), ("Skipped", True)])
+def test_a_terminal_shows_the_state_of_a_triggered_run_only_if_it_was_skipped(state, is_shown):
+    page = change_text.format_outcome(Result({"run_id": "r1", "state": state, "again": False}, Triggered))
+    assert (state in render_page(page, 200), state in plain(page)) == (is_shown, True)
 
 
 def test_status_on_an_isolated_voter_does_not_claim_that_the_cluster_has_no_owner():
@@ -256,7 +284,7 @@ def test_change_and_dry_run_output() -> None:
 
 def test_show_states_the_retry_policy_in_words() -> None:
     once = {"attempts": 1, "backoff_ms": 1_000, "factor": 2.0, "max_ms": 300_000, "on_exit_codes": None}
-    assert "\nretry        1 attempt\n" in shown(retry=once)
+    assert "\nretry        none\n" in shown(retry=once)
     thrice = {"attempts": 3, "backoff_ms": 1_500, "factor": 1.5, "max_ms": 60_000, "on_exit_codes": [-9, 75]}
     assert "3 attempts; backoff 1.5 s, factor 1.5, at most 60 s; only after exit codes -9, 75" in shown(retry=thrice)
     assert "until the deadline; backoff 1 s" in shown(retry=once | {"attempts": None})
@@ -268,7 +296,7 @@ def test_show_reports_a_deliverys_response() -> None:
     assert "\nwhy          HTTP 503\n" in text
     assert "\nendpoint     ledger\nkey          k1\n" in text
     assert "  HTTP 503  " in text
-    assert "Result of attempt 1:\n  try later" in text
+    assert "Result:\n  try later" in text
 
 
 def test_status_summarizes_excess_worker_instances() -> None:
