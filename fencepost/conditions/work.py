@@ -279,7 +279,7 @@ def _job_ids_forgotten(status: StatusForm) -> Iterator[Finding]:
     f" so it does not run. Each worker reports its first {MAX_DECLARED:,} declarations, and only the first"
     f" {MAX_CHECKED:,} of all workers together are checked. The condition `more_problems` reports any excess.",
     next_step="Run `fencepost apply --tasks MODULE`. To keep a schedule from running in this cluster, apply it with"
-    " `enabled=False`.",
+    " `shadow=True`.",
     notify_after_s=DEPLOYMENT_S,
 )
 def _never_applied(status: StatusForm) -> Iterator[Finding]:
