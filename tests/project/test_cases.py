@@ -1,4 +1,4 @@
-"""Every regression case in behaviour.md lists tests that exist."""
+"""Every regression case in behaviour.md has a test."""
 
 import re
 from pathlib import Path
@@ -6,11 +6,8 @@ from pathlib import Path
 TESTS = Path(__file__).parents[1]
 
 
-def test_every_case_lists_existing_tests():
-    cases = (TESTS / "project" / "behaviour.md").read_text().split("\n### ")[1:]
+def test_every_case_has_a_test_with_its_number():
+    cases = re.findall(r"(?m)^\| C(\d+) ", (TESTS / "project" / "behaviour.md").read_text())
+    tested = {each for file in TESTS.rglob("test_*.py") for each in re.findall(r"def test_c(\d+)", file.read_text())}
     assert cases
-    for case in cases:
-        tests = re.findall(r"`([\w/]+\.py)::(\w+)`", case)
-        assert tests, case
-        for file, name in tests:
-            assert re.search(rf"^(async )?def {name}\(", (TESTS / file).read_text(), re.MULTILINE), (file, name)
+    assert [case for case in cases if case not in tested] == []

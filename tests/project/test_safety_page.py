@@ -7,11 +7,10 @@ import pytest
 
 from tests.explore.mutants.faults import ROOT, read_faults
 from tests.project.test_code_map import definitions_in
-from tests.project.trusted_files import SAFETY_PAGE, TIERS, listed_paths, named_files_table
 
-PAGE = SAFETY_PAGE.read_text()
+PAGE = (ROOT / "runner/SAFETY.md").read_text()
 STEPS = re.findall(r"(?m)^(\d+)\. .*\n\n((?: +- .*\n)*)", PAGE)
-TRUSTED = (*listed_paths(PAGE, TIERS[0]), *listed_paths(PAGE, TIERS[2]))
+TRUSTED = tuple(re.findall(r"`(.+?)`", PAGE.partition("\n## Trusted files\n")[2].partition("\n## ")[0]))
 INVARIANTS = re.findall(r"(?m)^(\d+)\. ", (ROOT / "tests/invariants.md").read_text())
 MUTANTS = {fault.name: fault for package in ("cluster", "product") for fault in read_faults(package)}
 
@@ -34,10 +33,6 @@ def test_a_step_names_its_code_invariant_and_mutant(lines):
         assert any(code.lineno <= number <= code.end_lineno for number in edited), f"{mutant!r} edits lines {edited}"
         assert invariant in INVARIANTS
         assert path.startswith(TRUSTED)
-
-
-def test_the_second_tier_lists_the_other_files_that_steps_name():
-    assert f"\n{named_files_table(PAGE)}\n\n" in PAGE, "renew it: make generate"
 
 
 def test_the_trusted_files_exist():

@@ -1,7 +1,4 @@
-"""The cancellation cases of project/behaviour.md on virtual time, with the real runner and the real worker protocol.
-
-project/behaviour.md lists the cases that are tested with real processes instead.
-"""
+"""The cancellation cases of project/behaviour.md on virtual time, with the real runner and worker protocol."""
 
 import asyncio
 from collections.abc import Callable
