@@ -478,7 +478,7 @@ def format_run(row: AnyRun) -> str:
     last = last_attempt(row)
     at = (last and last.ended_at) or first_due(row)
     clock = datetime.fromisoformat(at).astimezone().strftime("%H:%M:%S")
-    parts = [printed_name(row), row.state]
+    parts = [printed_name(row), "stopped without a result" if row.state == "Quiesced" else row.state]
     if (seconds := duration_s(last)) is not None:
         parts.append(f"in {format_duration(seconds)}")
     # A timeout's exit code is that of a signal, which reads as if the kernel had sent it.

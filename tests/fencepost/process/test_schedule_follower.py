@@ -107,6 +107,11 @@ def test_a_failure_is_reported_with_its_cause(reason: str, exit_code: int | None
     assert format_run(build(RunForm, row)).endswith(f"  a/one {says}")
 
 
+def test_an_interrupted_run_is_reported_in_plain_words() -> None:
+    row = {"state": "Quiesced", "reason": "timeout", "scheduled_for": "2026-01-01T00:00:00Z", "attempts": []}
+    assert format_run(build(RunForm, row)).endswith(" stopped without a result (timeout)")
+
+
 def test_an_unrunnable_schedule_is_reported_once_per_episode(tmp_path: Path) -> None:
     messages: list[str] = []
     missing = [{"name": "a/one", "says": "no worker has the task close"}]

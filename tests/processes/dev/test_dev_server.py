@@ -149,7 +149,7 @@ def test_a_second_ctrl_c_kills_all_work_and_leaves_nothing_to_attest(project, sy
         for name, state in states.items():
             wait_for_state(client.job(name, namespace="demo"), state)
         if system == "Linux":
-            wait_for_text(output, "demo/command Quiesced")
+            wait_for_text(output, "demo/command stopped without a result")
         assert "Unknown" not in cli(project, "events")
     assert '"level"' not in output.read_text()
 
