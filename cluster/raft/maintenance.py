@@ -54,6 +54,8 @@ MIN_UNSAVED_BYTES: Final = 32 << 10
 """This much plans 200 schedules, which changes over 1,000 pages once the tables are large."""
 TARGET_STALL_S: Final = 0.08
 """A save that would block heartbeats for longer than this comes sooner instead (`next_save_bytes`)."""
+MAX_SAVE_GROWTH: Final = 4
+"""Over the last save, whose commands may have been much cheaper than those of a burst that follows."""
 LARGE_SAVE_BYTES: Final = 128 << 10
 """Saving this much blocks a voter noticeably, so voters take turns (`staggered_save_delay_s`)."""
 LONG_TICK_S: Final = 0.05
@@ -91,7 +93,7 @@ def next_save_bytes(saved_bytes: int, rows_s: float, pages_s: float) -> int:
     stall_s = rows_s + 2 * pages_s  # a follower may copy those pages from the WAL in the same tick
     if stall_s <= 0:
         return MAX_UNSAVED_BYTES
-    return max(round(saved_bytes * TARGET_STALL_S / stall_s), MIN_UNSAVED_BYTES)
+    return max(round(saved_bytes * min(TARGET_STALL_S / stall_s, MAX_SAVE_GROWTH)), MIN_UNSAVED_BYTES)
 
 
 def _is_still_open(job: Future[OpenCopy]) -> bool:

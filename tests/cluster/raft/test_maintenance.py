@@ -89,26 +89,30 @@ def test_a_slow_save_does_not_shift_the_next_one(follower, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("rows_s_per_mib", "pages_s_per_mib", "expected_saves"),
+    ("first_share", "rows_s_per_mib", "pages_s_per_mib", "expected_saves"),
     [
-        pytest.param(0.035, 0.008, 2, id="a burst of jobs: the first 32 KiB, and then 1.6 MiB"),
-        pytest.param(0.05, 0.2, 12, id="large tables: every 190 KiB"),
+        pytest.param(1, 0.035, 0.008, 3, id="a burst of jobs: 32, 128 and 512 KiB, and then not for 1.5 MiB"),
+        pytest.param(1, 0.05, 0.2, 13, id="large tables: every 190 KiB"),
+        pytest.param(0.1, 0.05, 0.2, 13, id="large tables, after commands that were cheap to save"),
     ],
 )
 def test_saves_come_sooner_only_if_they_would_take_long(
-    follower, monkeypatch, rows_s_per_mib, pages_s_per_mib, expected_saves
+    follower, monkeypatch, first_share, rows_s_per_mib, pages_s_per_mib, expected_saves
 ):
     clock, checkpoint, stalls_s = follower.clock, follower.checkpoint, []
     write, commit = checkpoint.write, checkpoint.commit
     command = b"\x00" + b"a" * 8_191
 
+    def weighted_mib():
+        return checkpoint.unsaved_bytes / 2**20 * (1 if stalls_s else first_share)
+
     def write_at_that_rate():
         if checkpoint.needs_flush:
-            clock.mono += checkpoint.unsaved_bytes / 2**20 * rows_s_per_mib
+            clock.mono += weighted_mib() * rows_s_per_mib
         write()
 
     def commit_at_that_rate():
-        unsaved_mib = checkpoint.unsaved_bytes / 2**20
+        unsaved_mib = weighted_mib()
         stalls_s.append(unsaved_mib * (rows_s_per_mib + 2 * pages_s_per_mib))  # with a copy from the WAL
         commit()
         clock.mono += unsaved_mib * pages_s_per_mib
