@@ -297,6 +297,7 @@ _INDEXES: Final = (
     "CREATE INDEX job_deadlines_of_task ON job_deadlines (namespace, task, is_repeat, late_ms)",
     # The last two columns make it a covering index.
     f"CREATE INDEX attempts_in_pool ON attempts (authority, exempt, ended_ms, released) WHERE {HOLDING}",
+    "CREATE INDEX attempts_claimed ON attempts (authority) WHERE state = 'Claimed'",
     f"CREATE INDEX attempts_failed ON attempts (ended_ms) WHERE {FAILED_ATTEMPT}",
     f"CREATE INDEX attempts_lost ON attempts (IFNULL(ended_ms, claimed_ms)) WHERE {LOST_ATTEMPT}",
     f"CREATE INDEX attempts_with_helpers ON attempts (ended_ms) WHERE {LEFT_HELPERS}",

@@ -10,13 +10,16 @@ from unittest.mock import patch
 import pytest
 
 from fencepost.models.queries import MAX_ROWS
+from fencepost.models.rates import Rate
 from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.tables import slices
 from fencepost.runner.checkpoint.tables.recovery import attestable
 from fencepost.runner.checkpoint.tables.runs import history, selection
+from fencepost.runner.checkpoint.tables.runs.throttles import Throttles
 from fencepost.runner.management.api import full_pages
 from fencepost.runner.management.api.alerts.condition_monitor import ConditionMonitor
+from fencepost.runner.schedule_spec import Throttle
 from tests.support import backlogs
 from tests.support.large_site import undoing_changes
 from tests.support.required import BANK, Site, schedule
@@ -122,7 +125,13 @@ async def count_on_host(site):
     assert attestable.count_on_host(site.db, "host1") == 0
 
 
+async def count_claims(site):
+    throttles = Throttles(site.db, {"default": Throttle(rate=Rate(5, 60_000))}, site.clock.now_ms, None)
+    assert throttles.of_pool("default").free == 5
+
+
 ATTEMPT_SEARCHES = {
+    "claims": count_claims,
     "credentials": lambda site: site.get("/v1/credentials"),
     "drain": lambda site: site.post("/v1/drain", {"worker": "wanda"}),
     "unknown": lambda site: site.get("/v1/unknown", host="nobody"),

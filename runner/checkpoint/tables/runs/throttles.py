@@ -17,7 +17,7 @@ from fencepost.runner.schedule_spec import Throttle
 
 _CLAIMED: Final = f"""
     SELECT (SELECT namespace || '/' || group_name FROM runs WHERE runs.run_id = attempts.run_id)
-    FROM attempts INDEXED BY attempts_in_pool WHERE authority = ? AND exempt IS NULL AND {HOLDING} AND state = 'Claimed'"""
+    FROM attempts INDEXED BY attempts_claimed WHERE authority = ? AND exempt IS NULL AND {HOLDING} AND state = 'Claimed'"""
 
 MAX_COMPARED: Final = 1_000
 """A group with room for more attempts than this counts as holding none of its runs back."""
