@@ -8,7 +8,8 @@ class Stall(NamedTuple):
 
     Attributes:
         wall_ms: it includes waits for the disk and for a core.
-        step: the functions that took most of it; empty if it was too short for a sample.
+        step: the functions that took most CPU time, and those that waited longest if it mostly waited.
+            Empty if it was too short for a sample.
     """
 
     cpu_ms: int = 0

@@ -32,10 +32,10 @@ class SamplingSelector(selectors.EpollSelector):
 
     def __init__(self) -> None:
         super().__init__()
-        self._seconds_by_step = defaultdict[str, float](float)
+        self._cpu_s_by_step, self._waited_s_by_step = defaultdict[str, float](float), defaultdict[str, float](float)
         self._collection: str | None = None
         self._began_cpu_s, self._began_s = time.thread_time(), time.perf_counter()
-        self._sampled_s = self._began_s
+        self._sampled_cpu_s, self._sampled_s = self._began_cpu_s, self._began_s
         signal.signal(signal.SIGALRM, lambda _, frame: self._sample(frame))
         signal.siginterrupt(signal.SIGALRM, False)  # noqa: FBT003 - it takes no keyword
         gc.callbacks.append(self._on_collection)
@@ -45,9 +45,10 @@ class SamplingSelector(selectors.EpollSelector):
         signal.setitimer(signal.ITIMER_REAL, 0)
         self._record_iteration()
         ready = super().select(timeout)
-        self._seconds_by_step.clear()
+        self._cpu_s_by_step.clear()
+        self._waited_s_by_step.clear()
         self._began_cpu_s, self._began_s = time.thread_time(), time.perf_counter()
-        self._sampled_s = self._began_s
+        self._sampled_cpu_s, self._sampled_s = self._began_cpu_s, self._began_s
         signal.setitimer(signal.ITIMER_REAL, SAMPLE_EVERY_S, SAMPLE_EVERY_S)
         return ready
 
@@ -61,18 +62,27 @@ class SamplingSelector(selectors.EpollSelector):
         if wall_ms < MIN_RECORDED_MS:
             return
         cpu_ms = round(MS * (time.thread_time() - self._began_cpu_s))
-        step = max(self._seconds_by_step, key=self._seconds_by_step.__getitem__, default="")
+        step = _describe_longest(self._cpu_s_by_step)
+        if wall_ms > 2 * cpu_ms and self._waited_s_by_step:
+            step += f"; waited {_describe_longest(self._waited_s_by_step)}"
         with self.path.open("a", encoding="utf-8") as file:
             print(Stall(cpu_ms, wall_ms, step).line, file=file)
 
     def _sample(self, frame: FrameType | None) -> None:
         """Charge a step with the time since the last sample. A long call into SQLite delays the signal's handler."""
-        now_s = time.perf_counter()
-        self._seconds_by_step[self._collection or _name_step(frame)] += now_s - self._sampled_s
-        self._sampled_s = now_s
+        cpu_s, now_s, step = time.thread_time(), time.perf_counter(), self._collection or _name_step(frame)
+        self._cpu_s_by_step[step] += cpu_s - self._sampled_cpu_s
+        self._waited_s_by_step[step] += (now_s - self._sampled_s) - (cpu_s - self._sampled_cpu_s)
+        self._sampled_cpu_s, self._sampled_s = cpu_s, now_s
 
     def _on_collection(self, phase: str, details: dict[str, int]) -> None:
         self._collection = f"garbage collection of generation {details['generation']}" if phase == "start" else None
+
+
+def _describe_longest(seconds_by_step: dict[str, float]) -> str:
+    """Name the longest step with its own time, which may be a small part of the iteration."""
+    step = max(seconds_by_step, key=seconds_by_step.__getitem__, default=None)
+    return "" if step is None else f"{round(MS * seconds_by_step[step])} ms in {step}"
 
 
 def _name_step(frame: FrameType | None) -> str:
