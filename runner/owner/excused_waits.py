@@ -7,7 +7,7 @@ It also takes the longer window from a waiting run whose schedule has since gain
 """
 
 import sqlite3
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.runs import grouped
 from fencepost.runner.checkpoint.tables.runs.open_attempts import all_attempts
 from fencepost.runner.checkpoint.tables.runs.throttles import Throttles
-from fencepost.runner.checkpoint.tables.schedules import coverage
+from fencepost.runner.checkpoint.tables.schedules import coverage, schedule_lists
 from fencepost.runner.checkpoint.tables.schema import JOB_RUN, NOT_DELIVERY, RUNS_AFTER
 from fencepost.runner.planning.late_starts import following_due_ms, for_planning
 from fencepost.runner.ports import CheckpointCache
@@ -81,20 +81,33 @@ class Waits:
         busy_names = {each.worker for each in active}
         self._busy_workers = [each for each in connected if each.worker in busy_names]
 
-    def extended_deadline_ms(self, run_id: str, waited_ms: int) -> int | None:
-        """Return a run's start deadline with a wait given back; None if it stays."""
-        run = self._memory.run(self._db, run_id)
-        assert run is not None, "it was listed a moment ago"
-        (schedule,) = self._memory.schedules(self._db, (run.schedule_id,))
+    def extended_deadlines_ms(self, run_ids: Sequence[str], waited_ms: int) -> dict[str, int]:
+        """Return, by run ID, the start deadlines to which a wait is given back.
+
+        It bypasses the row cache, which a sweep of a large backlog would fill and trim again and again.
+        """
+        runs = {run.run_id: run for run in queries.runs_by_id(self._db, run_ids)}
+        rows = schedule_lists.by_id(self._db, [run.schedule_id for run in runs.values()])
+        schedules = {row.schedule_id: row for row in rows}
+        return {
+            run.run_id: at_ms
+            for run in map(runs.__getitem__, run_ids)
+            if (at_ms := self._extended_deadline_ms(run, schedules[run.schedule_id], waited_ms))
+        }
+
+    def _extended_deadline_ms(self, run: Run, schedule: Schedule, waited_ms: int) -> int | None:
         if not schedule.spec.excuses_waits or schedule.is_held:
             return None
-        target = queries.verified_target(self._db, run.schedule_id, run.digest)
-        if target is None or not self._is_excused(run, schedule, target):
+        if (target := queries.verified_target(self._db, run.schedule_id, run.digest)) is None:
+            return None
+        late_ms = _due_ms(run) + lateness.allowed_ms(schedule.spec, target)
+        if late_ms <= run.start_deadline_ms or not self._is_excused(run, schedule, target):
             return None
         deadline_ms = min(
             run.start_deadline_ms + waited_ms,
             self._now_ms + DEFAULT_WINDOW_MS + 1,  # it may have been created since the last sweep
-            self._limit_ms(run, schedule, target),
+            late_ms,
+            self._next_due_ms(run, schedule) or late_ms,
         )
         return deadline_ms if deadline_ms > run.start_deadline_ms else None
 
@@ -104,7 +117,7 @@ class Waits:
         if run.not_before_ms > self._now_ms or (problem is not None and problem.waits):
             return False
         holder_id = None if run.concurrent else schedule.slot_run_id
-        first = run if holder_id is None else self._memory.run(self._db, holder_id) or run
+        first = run if holder_id is None or holder_id == run.run_id else self._memory.run(self._db, holder_id) or run
         if first.state is not RunState.PENDING:
             return first.state is RunState.ACTIVE
         return first.not_before_ms <= self._now_ms and self._is_behind_active_runs(first)
@@ -128,15 +141,13 @@ class Waits:
             for each in self._busy_workers
         )
 
-    def _limit_ms(self, run: Run, schedule: Schedule, target: Target) -> int:
-        """Return when a run is late, or the next occurrence is due if that is sooner."""
+    def _next_due_ms(self, run: Run, schedule: Schedule) -> int | None:
+        """Return when the occurrence after a run's is due, or None if there is none."""
         due_ms = _due_ms(run)
-        late_ms = due_ms + lateness.allowed_ms(schedule.spec, target)
         try:
-            next_ms = following_due_ms(coverage.root_of(self._db, schedule), run.scheduled_for_ms or due_ms, due_ms)
+            return following_due_ms(coverage.root_of(self._db, schedule), run.scheduled_for_ms or due_ms, due_ms)
         except BadExpression:
             return run.start_deadline_ms  # reported through its fire time
-        return min(late_ms, next_ms or late_ms)
 
 
 @dataclass(slots=True, eq=False)

@@ -395,8 +395,7 @@ def _excuse_waits(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCa
     run_ids, waited_ms = query.waits.next_slice(db, query.now_ms)
     if not run_ids or head.frozen:
         return shortened
-    waits = Waits(db, memory, query.connected, query.now_ms)
-    return shortened | {run_id: at_ms for run_id in run_ids if (at_ms := waits.extended_deadline_ms(run_id, waited_ms))}
+    return shortened | Waits(db, memory, query.connected, query.now_ms).extended_deadlines_ms(run_ids, waited_ms)
 
 
 def _expired_claims(db: sqlite3.Connection, query: TurnQuery, attempts: Iterable[Attempt], epoch: int) -> list[Attempt]:

@@ -8,12 +8,12 @@ from typing import Final, NoReturn
 
 YOUNG_OBJECTS: Final = 20_000
 """Allocations between collections."""
-YOUNG_COLLECTIONS: Final = 1
-"""Every third collection also examines the survivors of the previous two.
+YOUNG_COLLECTIONS: Final = 0
+"""Every second collection also examines the survivors of the previous one.
 
 Python's default lets them pile up for twelve. A mass failure creates a million objects, which one pause would examine.
 """
-MIDDLE_COLLECTIONS: Final = 200
+MIDDLE_COLLECTIONS: Final = 300
 """After this many of those, or about twelve million allocations, a full collection examines every object."""
 CHECK_EVERY_S: Final = 10.0
 

@@ -53,9 +53,10 @@ class CachedRows:
 
     def trimmed(self, max_runs: int) -> CachedRows:
         """Return only the rows that commands need soonest: running runs, the oldest Pending ones, and their schedules."""
-        unfinished = (run for run in self.runs.values() if run.ended_ms is None)
+        # A tuple for each run, as the key of one sort, would start a garbage collection in this step.
+        unfinished = [run for run in map(self.runs.__getitem__, sorted(self.runs)) if run.ended_ms is None]
         kept = CachedRows(self.head, pools=self.pools)
-        for run in sorted(unfinished, key=lambda run: (run.state is _PENDING, run.run_id))[:max_runs]:
+        for run in sorted(unfinished, key=lambda run: run.state is _PENDING)[:max_runs]:
             kept.runs[run.run_id], kept.attempts[run.run_id] = run, self.attempts[run.run_id]
             if (schedule := self.schedules.get(run.schedule_id)) is not None:
                 kept.schedules[run.schedule_id] = schedule

@@ -29,7 +29,7 @@ gc.callbacks.clear()
 @pytest.mark.processes
 def test_no_collection_examines_more_objects_as_they_accumulate():
     output = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, check=True, timeout=60).stdout
-    assert max(map(int, output.split())) < 4 * YOUNG_OBJECTS
+    assert max(map(int, output.split())) < 3 * YOUNG_OBJECTS
 
 
 async def test_a_full_collection_runs_only_when_it_is_due_and_announced(monkeypatch):
