@@ -116,7 +116,8 @@ TAKES_EFFECT_AFTER = {
     "resolve --period": ("due later today", ADD_ONCE),
     "paste as printed": ("succeeded", Action(0, "outage", (400,))),
     "resolve --undo": ("failed", "resolve --done"),
-    **dict.fromkeys(("resolve as printed", "run as printed"), ("cancelling", "toggle required", "trigger")),
+    "resolve as printed": ("cancelling", "toggle required", "trigger"),
+    "run as printed": ("cancelling", "toggle required", "trigger", Action(0, "wait", (21,))),
     **dict.fromkeys(("attest", "attest --host", "attest --worker"), ("unknown, but complete",)),
 }
 CHANGES_NOTHING = {"change the namespace", "submit again", "reuse a name"}
