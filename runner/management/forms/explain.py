@@ -13,6 +13,7 @@ from fencepost.models.runs import WaitingForm
 from fencepost.models.status.interruptions import describe_interruption, reported_stop_cause
 from fencepost.models.wording import ISOLATE
 from fencepost.runner.checkpoint.apply.recovery.freeze import Freeze
+from fencepost.runner.checkpoint.limits import DEFAULT_POOL
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.attempt import is_attestable, was_launched
 from fencepost.runner.checkpoint.states.attempt_commands import PROCESS_EXITED, PROVED_STOPPED
@@ -269,10 +270,12 @@ def _describe_attempt(run: Run, attempt: Attempt) -> Iterator[str]:
 
 def _describe_impact(run: Run, uncertain: Sequence[Attempt], *, will_retry: bool) -> str:
     if not all(attempt.released for attempt in uncertain):
-        schedule = "holds up its schedule, and " if run.holds_slot and not run.is_job else ""
+        held = ["holds up its schedule"] if run.holds_slot and not run.is_job else []
         retry = " Then it is retried." if will_retry else ""
         group = "" if run.group_name is None else f"of group {run.group_name!r} "
-        return f"Until its stop is confirmed, it {schedule}keeps a slot {group}in pool {run.pool}.{retry}"
+        if not held or group or run.pool != DEFAULT_POOL:  # a condition reports a default pool that is full
+            held.append(f"keeps a slot {group}in pool {run.pool}")
+        return f"Until its stop is confirmed, it {', and '.join(held)}.{retry}"
     if all(attempt.reason == RESTORED for attempt in uncertain):
         return "It may never have run. It holds no slot, and will not be retried."
     source = "job" if run.is_job else "schedule"

@@ -56,7 +56,7 @@ class _Other(NamedTuple):
 
 
 def withdrawal(run: Run) -> str:
-    return f"withdraw this run with `fencepost cancel {run.run_id} --pending`"
+    return f"cancel this run with `fencepost cancel {run.run_id} --pending`"
 
 
 def waits_for_retry(db: sqlite3.Connection, run: Run) -> bool:
