@@ -311,5 +311,7 @@ class DateScenario(Deployment):
         if not accepted:  # after a restore, each new owner first waits for the workers' polls
             assert "retry_after_s" in reply, reply
             await self._wait(reply["retry_after_s"])
+            self.cluster.pulse_in(0)  # the owner ends that wait at its next turn, and turns are half a day apart here
+            await self._wait(1)
             await self._require(verb, body)
         await self._wait(30)
