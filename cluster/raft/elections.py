@@ -85,6 +85,7 @@ class Elections:
         self._leader_busy_s = 0.0  # the rest of its busy window, at that contact
         self._leader_gone_s: float | None = None  # when this voter found its leader gone
         self._last_tick_s = now_s
+        self._resumed_s = float("-inf")  # the latest tick after a stall long enough for links to time out
         self._may_skip_timeout = len(self._members) == 1  # at its start, a lone voter has no leader to wait for
 
     # ---- events
@@ -107,12 +108,14 @@ class Elections:
         return min(view.deadline_s, view.now_s + self._timeout_s())
 
     def record_link_down(self, peer: str, view: VoterView) -> float:
-        """Close the busy window if the leader's work does not explain the lost link; return the election deadline.
+        """Close the busy window if neither end's work explains the lost link; return the election deadline.
 
         Behind a proxy, this is the only sign of a killed leader.
         """
-        may_have_timed_out = view.now_s >= self._leader_contact_s + LINK_IDLE_S
-        if peer != self._leader or may_have_timed_out:
+        was_leader_silent = view.now_s >= self._leader_contact_s + LINK_IDLE_S
+        # After its own stall, this voter first reads the waiting heartbeats, and finds the link closed a moment later.
+        was_stalled = view.now_s >= self._last_tick_s + LINK_IDLE_S or view.now_s < self._resumed_s + LINK_IDLE_S
+        if peer != self._leader or was_leader_silent or was_stalled:
             return view.deadline_s
         return self.close_busy_window(view)
 
@@ -217,6 +220,8 @@ class Elections:
             interval_s: the planned interval since the last tick, used to detect stalls.
         """
         late_s = view.now_s - self._last_tick_s - interval_s
+        if view.now_s >= self._last_tick_s + LINK_IDLE_S:
+            self._resumed_s = view.now_s
         self._last_tick_s = view.now_s
         deadline_s = view.deadline_s
 

@@ -1,4 +1,4 @@
-"""The largest permitted apply, on three real voters."""
+"""The largest permitted apply, on three real voters with the default timeouts."""
 
 import json
 import sys
@@ -14,10 +14,8 @@ from tests.support.processes import HANG_S, Cluster, fresh_key, running_cluster
 
 pytestmark = [pytest.mark.processes, pytest.mark.exclusive]  # beside other tests, an apply can outlast its window
 
-TIMING = {"raft_min_s": 2.0, "raft_max_s": 2.4}
-"""The steps that are not announced must not cause an election on a loaded host."""
-APPLY_S = 3.0
-"""On each voter. It outlasts the election timeout, and the owner's watchdog."""
+APPLY_S = 3.5
+"""On each voter. It outlasts the election timeout, the owner's watchdog and the timeout of the links."""
 
 
 def largest_body(default):
@@ -42,7 +40,7 @@ def request(cluster, voter, path, body=None):
 
 
 def test_the_largest_apply_causes_no_election_on_slow_voters(tmp_path):
-    cluster = Cluster(tmp_path).set_timing(**TIMING)
+    cluster = Cluster(tmp_path)
     cluster.program = [sys.executable, "-m", "tests.support.slow_apply", str(APPLY_S)]
     with running_cluster(tmp_path, workers=0, made=cluster):
         owner = cluster.wait_for_owner()
