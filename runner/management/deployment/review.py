@@ -184,7 +184,7 @@ def _select[T](checks: Sequence[Check[T]], request: ApplyRequest) -> list[T]:
 
 def _with_suspects(request: ApplyRequest, op: Apply) -> Sliced[Apply]:
     """Set `Pruning.suspects`, if the apply prunes among very many schedules."""
-    db = yield
+    db = yield pause_before_check(request, op)
     search = begin_search(db, with_ownership(request, op))
     if search is None:
         return op

@@ -29,6 +29,8 @@ from fencepost.runner.schedule_spec import calendar_ends, last_occurrence_ms
 from fencepost.worker.protocol import Target
 
 MAX_SLICE_BYTES: Final = 1 << 20
+_DEFINITION_WEIGHT: Final = 3
+"""A definition's bytes count this often. Its parameters take much longer to examine than a job's long argument."""
 FAILED_STARTS: Final = 3
 """Consecutive attempts that did not start, after which the cause counts as lasting."""
 LOADING_MS: Final = 10_000
@@ -139,7 +141,7 @@ def read_waiting(
             work = None
         if work is not None:
             found.append(work)
-        size += len(row[0] or b"")
+        size += len(row[0] or b"") * (_DEFINITION_WEIGHT if position[0] == START[0] else 1)
         if seen >= limit or size >= MAX_SLICE_BYTES:
             return found, position
     return found, None

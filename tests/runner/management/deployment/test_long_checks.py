@@ -20,6 +20,12 @@ async def test_the_steps_that_read_a_whole_large_apply_are_announced(count, dry_
     assert len(owner.node.announced) == windows
 
 
+async def test_the_search_for_what_a_large_apply_prunes_is_announced_too():
+    owner, _, _ = live_cluster()
+    reply = await change(owner, "/v1/apply", commands(200), 1, source="code", set="billing", prune="true")
+    assert (reply.status, len(owner.node.announced)) == (200, 2)
+
+
 async def test_the_check_of_a_few_large_definitions_is_announced():
     owner, _, _ = live_cluster()
     schedules = [TICK | {"name": f"s{n}", "command": {"argv": [str(n), "x" * 50_000]}} for n in range(3)]

@@ -21,6 +21,7 @@ from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.support.clock import simulate
 from tests.support.management import OPERATOR
 from tests.support.monitored import monitored, status
+from tests.support.required import schedule, site_with
 from tests.support.rows import NOON_MS, spec
 from tests.support.runner import FakeWorker, operation, tick, trigger_run, voter
 
@@ -128,6 +129,14 @@ def test_a_large_cluster_is_counted_exactly_and_no_read_exceeds_a_slice(monkeypa
         assert counts(one) == {}, "a fix shows before the next survey"
 
     scenario(check)()
+
+
+async def test_a_slice_has_few_schedules_with_many_parameters(monkeypatch):
+    monkeypatch.setattr(waiting, "MAX_SLICE_BYTES", waiting.MAX_SLICE_BYTES // 50)
+    params = {f"p{n}": {"default": "2026-01"} for n in range(24)}
+    site = await site_with(*(schedule(f"s{n}", params=params) for n in range(10)))
+    found, _ = waiting.read_waiting(site.db, waiting.START, stranded.SLICE_ROWS, site.clock.now_ms)
+    assert 0 < 50 * len(found) <= 250  # with the real limit, about 40 ms
 
 
 def test_a_status_reads_no_slice_while_a_long_survey_follows_a_short_one(monkeypatch):
