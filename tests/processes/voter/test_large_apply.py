@@ -50,5 +50,6 @@ def test_the_largest_apply_causes_no_election_on_slow_voters(tmp_path):
             assert 0.95 * MAX_BODY_BYTES < len(body) <= MAX_BODY_BYTES
             result = request(cluster, owner, "/v1/apply?source=code&set=billing&prune=true", body)
             assert [each["outcome"] for each in result["schedules"]] == [outcome] * MAX_SCHEDULES
-            # A follower applies what is committed before it reports its status.
-            assert {request(cluster, name, "/v1/status")["term"] for name in cluster.voters} == {term}
+            # A follower applies what is committed before it reports its status. The owner may step down meanwhile.
+            statuses = [request(cluster, name, "/v1/status") for name in (*cluster.voters, owner)]
+            assert {(each["owner"], each["term"]) for each in statuses} == {(owner, term)}
