@@ -1,6 +1,7 @@
 """Planning a thousand schedules does bounded work per turn, however expensive their calendars are."""
 
 import asyncio
+import gc
 import sqlite3
 from collections import Counter
 from collections.abc import Callable
@@ -319,3 +320,12 @@ def test_a_new_owner_lists_schedules_in_pages(monkeypatch, count, expected):
 
     simulate(scenario)
     assert pages == expected
+
+
+def test_fire_times_give_the_garbage_collector_nothing_to_examine():
+    """Replacing an object starts no collection, so the next one would examine those of a whole burst."""
+    fire_times, need = NextFireTimes(), Need("default", "command")
+    gc.collect(0)
+    for n in range(500):
+        fire_times.store(f"s{n}", due_schedules.NextFireTime("demo", True, 1, 0, n, need))
+    assert len(gc.get_objects(generation=0)) < 100

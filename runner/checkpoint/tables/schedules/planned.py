@@ -4,7 +4,7 @@ import sqlite3
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from itertools import islice, takewhile
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import astuple
@@ -31,8 +31,11 @@ class WorkScope(Struct, frozen=True, gc=False):
     namespace: str
 
 
-class Need(NamedTuple):
-    """What a run needs of a worker. `capability` is its `Run.needs`, or "" for none."""
+class Need(Struct, frozen=True, gc=False):
+    """What a run needs of a worker. `capability` is its `Run.needs`, or "" for none.
+
+    A named tuple would make the garbage collector track the owner's timer of every schedule.
+    """
 
     pool: str
     kind: Kind
