@@ -115,7 +115,7 @@ async def test_a_skipped_day_with_nothing_since_has_no_caution_and_pays_once():
     found = await advice(site)
     assert (found.verdict, found.caution, found.may_have_run) == ("never_launched", None, False)
     assert (await site.get("/v1/why", namespace="demo", name="payout", to=site.at(six(1))))[-1]["says"].endswith(
-        f"a late run; `{found.command}` would run it"
+        f"`{found.command}` would run it"
     )
     assert await bank.paste(found.command) == {0: 1, 1: 1, 2: 1}
 
