@@ -4,7 +4,7 @@
 All functions raise `BadExpression` as `occurrences` does.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, tzinfo
 from functools import partial
 from itertools import dropwhile, islice, takewhile
@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from fencepost.runner.calendar import Timing, timing_of
+from fencepost.runner.calendar import Timing, next_run, timing_of
 from fencepost.runner.calendar.cutover import Boundary, Side, find_cutover, is_long_interval, period_start_ms
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
 from fencepost.runner.calendar.periods import MAX_PER_PERIOD, Span, Unit, length_ms, period_of, unbounded, unit_of
@@ -118,7 +118,9 @@ def decide(
     planned_ms, doubted_ms = _inherited_ms(source, now_ms) if retiming.is_replacement else (0, 0)
     if retiming.is_immediate or spec.shadow or unit_of(trigger) is None:
         until_ms = max(present_ms, source.watermark_ms)
-        former_ms = min([until_ms, *(at_ms - 1 for at_ms in omitted_times_ms(source, former.side))])
+        # An omitted time stands for its period's outstanding item, unless a new run takes the place of both.
+        made_up = (each for each in source.omissions if _is_made_up(each, timing_of(spec, anchor_ms), until_ms))
+        former_ms = min([until_ms, *(at_ms - 1 for at_ms in omitted_times_ms(made_up, former.side))])
         splice = Splice(_until(former.times, former_ms, now_ms), until_ms, now_ms, now_ms)
         return Decision(Cutover(retiming, splice, anchor_ms, former.expires_ms, planned_ms, doubted_ms))
 
@@ -210,19 +212,20 @@ def _read_former(source: Schedule, now_ms: int, retiming: Retiming) -> _Former:
         times[0] = replace(times[0], after_ms=min(times[0].after_ms, retiming.since_ms))
     base = timing_of(source.spec, source.anchor_ms)
     decided_ms = max(now_ms, *_decided_times_ms(source, now_ms))
+    # The oldest times that are known stand in for any before them.
+    counted_ms = min(times[0].after_ms, coverage_of(source).created_ms, (source.left_out_ms or MAX_TIMESTAMP_MS) - 1)
     expires_ms, displaced = MAX_TIMESTAMP_MS, None
     if len(times) > 1:
         continued = replace(times[-2], until_ms=MAX_TIMESTAMP_MS)
-        ended = replace(continued, after_ms=max(continued.after_ms, times[-2].until_ms))
+        began_ms = continued.after_ms if times[:-2] else counted_ms
+        ended = replace(continued, after_ms=max(began_ms, times[-2].until_ms))
         affected = [_side([_piece(base, each)], now_ms, decided_ms) for each in (ended, times[-1])]
         if not any(_has_passed(each) for each in affected):
             times[-2:] = [continued]
             expires_ms = _next_passing_ms(affected[-1])
         elif retiming.lost_ms:
             displaced = Displaced(affected[0], min(_next_passing_ms(Side(each.pieces, 0)) for each in affected))
-    # The oldest times that are known stand in for any before them.
-    counted_ms = min(coverage_of(source).created_ms, (source.left_out_ms or MAX_TIMESTAMP_MS) - 1)
-    oldest = replace(times[0], after_ms=min(times[0].after_ms, counted_ms))
+    oldest = replace(times[0], after_ms=counted_ms)
     if len(times) == 1 and oldest != times[0] and is_long_interval(known := _piece(base, times[0])):
         # That keeps the counts of periods, but not a gap. It can only be measured from an occurrence that is known.
         first_ms = next(Side([known], 0).times_after(0), 0)
@@ -248,14 +251,20 @@ def _decided_times_ms(row: Schedule, now_ms: int) -> Iterator[int]:
             yield _span_of(each, UTC).end_ms - each.utc_offset_s * 1000 - 1
 
 
-def omitted_times_ms(row: Schedule, side: Side) -> Iterator[int]:
+def omitted_times_ms(omissions: Iterable[Omission], side: Side) -> Iterator[int]:
     """Yield the past times of a schedule's calendar that it never had, because an older release left their periods out."""
-    for each in row.omissions:
+    for each in omissions:
         if side.last_until(each.at_ms) != each.at_ms:  # otherwise only `start` removes it
             span = _span_of(each, side.pieces[-1].zone)
             at_ms = next(side.times_after(span.start_ms - 1), MAX_TIMESTAMP_MS)
             if span.covers(at_ms) and at_ms <= side.passed_ms:
                 yield at_ms
+
+
+def _is_made_up(omission: Omission, timing: Timing, after_ms: int) -> bool:
+    span = _span_of(omission, timing.zone)
+    coming = next_run(timing, max(after_ms, span.start_ms - 1))
+    return coming is not None and span.covers(coming.at_ms)
 
 
 def _span_of(omission: Omission, zone: tzinfo) -> Span:

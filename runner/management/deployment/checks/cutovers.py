@@ -297,12 +297,14 @@ def _warn_of_effects(change: Change, found: Comparison, after_ms: int, decided_m
 def _doubt_repeats(change: Change, found: Comparison, effects: Sequence[Finding], now_ms: int) -> Verdict:
     """Set apart the warning of a further run in a period whose former time may not have run, as after a pause."""
     source, former_ms = change.source, found.boundary.former_ms or 0
-    is_idle = _is_passed_over(source, former_ms, now_ms) or former_ms in omitted_times_ms(source, found.old)
-    if change.concerns_after or source.spec.shadow or not is_idle:
+    if change.concerns_after or source.spec.shadow:
         return Verdict(effects)
-    period = _period_facts(found.old, former_ms)["period"]
-    doubted = [each for each in effects if each.code is not Code.IMMEDIATE_GAP and each.facts["period"] == period]
-    doubts = [Doubt(change, each, (former_ms, former_ms)) for each in doubted]
+    idle_ms = list(omitted_times_ms(source.omissions, found.old))
+    if _is_passed_over(source, former_ms, now_ms):
+        idle_ms.append(former_ms)
+    spans_ms = {_period_facts(found.old, at_ms)["period"]: (at_ms, at_ms) for at_ms in idle_ms}
+    doubted = [each for each in effects if each.code is not Code.IMMEDIATE_GAP and each.facts["period"] in spans_ms]
+    doubts = [Doubt(change, each, spans_ms[str(each.facts["period"])]) for each in doubted]
     return Verdict([each for each in effects if each not in doubted], doubts=doubts)
 
 
