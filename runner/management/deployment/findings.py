@@ -93,6 +93,7 @@ class Code(StrEnum):
     CUTOVER_NEEDS_UPGRADE = auto()
     DATES_OUT_OF_ORDER = auto()
     DROPPED_RUN = auto()
+    DROPPED_UNLESS_LOST = auto()
     IDLE_PERIOD = auto()
     IMMEDIATE_GAP = auto()
     IMMEDIATE_REPEAT = auto()
@@ -222,6 +223,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.CUTOVER_NEEDS_UPGRADE: _MUST_WAIT,
     Code.DATES_OUT_OF_ORDER: _MUST_WAIT,
     Code.DROPPED_RUN: _MUST_WAIT,
+    Code.DROPPED_UNLESS_LOST: _MUST_WAIT,
     Code.IDLE_PERIOD: _WARNING,
     Code.IMMEDIATE_GAP: _WARNING,
     Code.IMMEDIATE_REPEAT: _WARNING,

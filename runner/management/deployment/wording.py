@@ -103,6 +103,10 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         "{schedule}: {period} would lose its run, and it is too late for the new time;"
         " apply it just after {at}, or accept that with --immediately."
     ),
+    Code.DROPPED_UNLESS_LOST: (
+        "{schedule}: {period} would lose its run, unless the new time ran before the cluster was restored;"
+        " check the job's effects. If it ran, apply with --immediately. Otherwise apply it just after {at}."
+    ),
     Code.LOST_TO_RESTORE: (
         "{schedule}: its former times up to {at} are skipped, because their work may have run before the cluster was"
         " restored; check the job's effects, and " + _SEE_WHY

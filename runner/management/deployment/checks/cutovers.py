@@ -14,7 +14,16 @@ from fencepost.models.periods import period_label
 from fencepost.runner.calendar import BadExpression, Timing, next_occurrence, next_run
 from fencepost.runner.calendar.cutover import Side, unit_in
 from fencepost.runner.calendar.due_twice import day_of
-from fencepost.runner.calendar.periods import MAX_PER_PERIOD, Unit, length_ms, per_of, period_in, unbounded, unit_of
+from fencepost.runner.calendar.periods import (
+    MAX_PER_PERIOD,
+    Period,
+    Unit,
+    length_ms,
+    per_of,
+    period_in,
+    unbounded,
+    unit_of,
+)
 from fencepost.runner.calendar.timing import last_run_ms
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Retiming
@@ -333,14 +342,18 @@ def find_doubts(context: Context, change: Change) -> Iterator[Doubt]:
         decision = context.decisions.get(spec.full_name)
         if decision is not None and decision.comparison is not None:
             yield from islice(_idle_former_times(context, change, decision.comparison), 1)
-        units = filter(None, (unit_of(each.trigger) for each in (spec, source.spec)))
-        reach_ms = max(map(length_ms, units), default=0) + (MAX_MOVE_MS if source.is_shifted else 0)
-        if context.commit.now_ms - coverage_of(source).created_ms < reach_ms:
+        if _may_be_current(change, coverage_of(source).created_ms, context.commit.now_ms):
             edited = context.row_after(spec)
             if source.deleted_ms is None:
                 yield from _unmatched_first_run(context, change, source, edited, Code.DROPPED_RUN)
             if change.is_backfilled:
                 yield from _unmatched_first_run(context, change, edited, source, Code.REPEATED_BACKFILL)
+
+
+def _may_be_current(change: Change, at_ms: int, now_ms: int) -> bool:
+    """Return whether a past time can be in a period that a change affects."""
+    units = filter(None, (unit_of(each.trigger) for each in (change.spec, change.source.spec)))
+    return now_ms - at_ms < max(map(length_ms, units), default=0) + (MAX_MOVE_MS if change.source.is_shifted else 0)
 
 
 def _idle_former_times(context: Context, change: Change, found: Comparison) -> Iterator[Doubt]:
@@ -401,23 +414,33 @@ def _unmatched_first_run(
     """
     head, created_ms = context.commit.head, coverage_of(change.source).created_ms
     present_ms = min(listed_past_times(change.spec, change.new_root[1], head), default=head.now_ms + 1) - 1
-    runs, others = (_coming_times_ms(each, present_ms) for each in (row, other))
+    # A time that is skipped for a restore is not dropped. To wait for it would repeat a run of the lost history.
+    lost_ms = (0 if each.spec.is_delivery else each.move_state.lost_until_ms for each in (row, other))
+    decided_ms = max(present_ms, *lost_ms)
+    runs, others = (_coming_times_ms(each, decided_ms) for each in (row, other))
     if (first_ms := next(runs, None)) is None:
         return
     timing, other_timing = whole_timing(row).in_force(first_ms), unbounded(replace(whole_timing(other), splice=None))
     if (unit := unit_of(timing.trigger)) is None:
         return
     period = period_in(unit, first_ms, timing.zone)
-    span, other_span = period.span_in(timing.zone), period.span_in(other_timing.zone)
+    other_span = period.span_in(other_timing.zone)
     early = next_run(other_timing, other_span.start_ms - 1)
     first = next_occurrence(unbounded(whole_timing(change.source)), created_ms)
     uncounted_ms = present_ms if first is not None and first.at_ms > present_ms else created_ms
     if early is None or early.at_ms > uncounted_ms or not other_span.covers(early.at_ms):
         return
-    matched = sum(1 for _ in islice(takewhile(lambda at_ms: at_ms < other_span.end_ms, others), MAX_PER_PERIOD))
-    for at_ms in islice(takewhile(span.covers, chain([first_ms], runs)), matched, min(matched + 1, MAX_PER_PERIOD)):
+    matched = len(_until_end_of(period, other, others))
+    for at_ms in _until_end_of(period, row, chain([first_ms], runs))[matched : matched + 1]:
         finding = Finding(code, change.spec.qualified_name, _period_facts(Side([timing], 0), at_ms))
         yield Doubt(change, finding, (other_span.start_ms, created_ms))
+
+
+def _until_end_of(period: Period, row: Schedule, times_ms: Iterator[int]) -> list[int]:
+    """Return a schedule's times up to the end of a local period. A former time has the date of its own zone."""
+    timing = whole_timing(row)
+    found_ms = takewhile(lambda at_ms: at_ms < period.span_in(timing.in_force(at_ms).zone).end_ms, times_ms)
+    return list(islice(found_ms, MAX_PER_PERIOD))
 
 
 def _coming_times_ms(row: Schedule, present_ms: int) -> Iterator[int]:
@@ -440,6 +463,9 @@ def check_doubt(context: Context, doubt: Doubt) -> Iterator[Finding]:
         return
     if code is Code.REPEATED_BACKFILL and (spec.once or all(each.once for each in payments)):
         code = Code.IMMEDIATE_UNDER_ONCE
-    yield Finding(
-        _IF_IMMEDIATE.get(code, code) if change.retiming.is_immediate else code, finding.schedule, finding.facts
-    )
+    head = context.commit.head
+    if change.retiming.is_immediate:
+        code = _IF_IMMEDIATE.get(code, code)
+    elif code is Code.DROPPED_RUN and _may_be_current(change, head.restored_ms or 0, head.now_ms):
+        code = Code.DROPPED_UNLESS_LOST
+    yield Finding(code, finding.schedule, finding.facts)

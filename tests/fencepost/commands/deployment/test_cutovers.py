@@ -172,6 +172,16 @@ def test_only_a_first_run_that_is_really_dropped_is_refused(tmp_path, hours, dro
     assert f"after {at(dropped)}" in reply["detail"] if dropped else "schedules" in reply
 
 
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_a_first_run_is_not_refused_as_dropped_if_it_stays_in_its_former_zone(tmp_path, is_restored):
+    site = Site(tmp_path)
+    site.advance(4.5)
+    site.deploy(file=[daily("3,22", required=True)])
+    (site.restore if is_restored else site.advance)(13)
+    site.deploy(file=[daily("10,20", timezone="Asia/Tokyo", required=True)])
+    assert finish(site, 25) == (([25], ["restored"]) if is_restored else ([22, 25], []))
+
+
 def test_a_later_time_may_not_repeat_a_backfilled_first_period(tmp_path):
     site = Site(tmp_path)
     site.advance(7)
@@ -244,6 +254,29 @@ def test_a_former_time_is_skipped_if_the_new_one_may_have_run_in_lost_history(si
     (warning,) = site.send(daily(4))["warnings"]
     assert at(30) in warning
     assert finish(site) == ([6, 52], ["restored"])
+
+
+def test_a_first_payday_that_is_skipped_for_a_restore_is_not_refused_as_dropped(tmp_path):
+    site = Site(tmp_path)
+    site.advance(19)
+    site.deploy(file=[hourly("tick", cron="0 18 1,3 * *")])
+    site.restore(43)
+    site.deploy(file=[hourly("tick", cron="0 9 1,3 * *", shift={"to": "previous"}, exclude=["2026-01-03"])])
+    assert finish(site) == ([], ["restored"])
+
+
+@pytest.mark.parametrize("cause", ["exclusion", "creation"])
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_the_refusal_of_a_dropped_run_says_that_a_restore_may_hide_it(tmp_path, cause, is_restored):
+    site, moved = Site(tmp_path), daily(5, **{"exclude": ["mon-sun 05:30-06:30"]} if cause == "exclusion" else {})
+    site.advance(4.5)
+    for hour in (3, 6) if cause == "creation" else (6,):
+        site.deploy(file=[daily(hour)])
+    (site.restore if is_restored else site.advance)(5.5)
+    refusal = site.refused(file=[moved], options="--force")
+    assert (f"after {at(6)}" in refusal, "restored" in refusal) == (True, is_restored)
+    site.deploy(file=[moved], options="--immediately")
+    assert finish(site, 29)[0] == [29]
 
 
 @pytest.mark.parametrize("further", [1, 9])
@@ -412,6 +445,47 @@ def test_a_day_that_release_0_12_has_marked_stays_served_after_an_immediate_edit
     site.deploy(file=[daily(5)], options="--immediately")
     site.deploy(file=[daily(9)])
     assert finish(site) == ([6, 33, 57], [])
+
+
+def omit_as_0_12(site, *hours):
+    """Move the job to 04:00 at 05:00 on its second day as 0.12.0 did, with an omission for each of these former times."""
+    site.advance(29)
+    omitted = tuple(Omitted("demo/tick", Omission(NOW_MS + hour * HOUR_MS, 0, "day"), is_kept=True) for hour in hours)
+    site.send_as_0_12(daily(4, **{"start": at(hours[-1])} if len(hours) > 1 else {}), omitted=omitted)
+
+
+@pytest.mark.parametrize(
+    ("omitted", "immediate", "further", "launched"),
+    [([30], [9], 10, [6, 34, 58]), ([30, 54], [9], 3, [6, 33, 51]), ([30], [2, 9], 3, [6, 33, 51])],
+)
+def test_a_day_that_release_0_12_omitted_keeps_the_run_that_an_immediate_edit_gives_it(
+    site, omitted, immediate, further, launched
+):
+    omit_as_0_12(site, *omitted)
+    for hour in immediate:
+        assert "warnings" not in site.send(daily(hour), immediately="true")
+    assert "warnings" not in site.send(daily(further))
+    assert finish(site) == (launched, [])
+
+
+def test_a_day_that_release_0_12_omitted_gets_no_run_beside_its_outstanding_item(site):
+    omit_as_0_12(site, 30)
+    site.deploy(file=[daily(3)], options="--immediately")
+    site.advance(31)
+    site.deploy(file=[daily(9)])
+    assert finish(site) == ([6, 57], ["period_omitted"])
+
+
+@pytest.mark.parametrize("is_immediate", [False, True])
+def test_a_change_of_after_drops_an_omission_of_release_0_12_only_immediately_and_names_it(site, is_immediate):
+    chain = [hourly("load", cron="0 4 * * *"), hourly("tick", "pay", after="load")]
+    omit_as_0_12(site, 30)
+    assert f"after {at(30)}" in site.refused(file=chain, options="--force")
+    if not is_immediate:
+        site.advance(30.1)
+    warnings = site.send(*chain, **{"immediately": "true"} if is_immediate else {}).get("warnings", ())
+    assert ["2026-01-02 " in each and at(30) in each for each in warnings] == [True] * is_immediate
+    assert finish(site) == ([6, 52], [] if is_immediate else ["period_omitted"])
 
 
 @pytest.mark.parametrize(("settings", "now"), [({}, 8), (ONCE, 8), (ONCE, 9.5)])
