@@ -7,8 +7,9 @@ from typing import Any, Final, cast
 
 import msgspec
 from msgspec import UNSET, UnsetType
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
+from fencepost.models.common import Name
 from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleBody, ScheduleSettings, TriggerBody
 from fencepost.models.schedules import (
     BlockedForm,
@@ -56,6 +57,20 @@ _SETTINGS: Final = tuple(name for name in ScheduleSpec.__struct_fields__ if name
 
 _shared_settings: Final = attrgetter(*_SETTINGS)
 _timestamp: Final = lru_cache(maxsize=1_024)(format_timestamp)  # schedules are applied and planned in batches
+
+
+class _ExportedBody(ScheduleBody, frozen=True, kw_only=True):
+    """These settings are redeclared without their defaults, so that they are always sent."""
+
+    timezone: str
+    pool: Name
+    retry: RetryBody
+    retention_s: int
+
+
+def exported_body(spec: ScheduleSpec) -> ScheduleBody:
+    """Return the apply body of a stored definition, as a response has it."""
+    return _ExportedBody(**asdict(body_of(spec)))
 
 
 def body_of(spec: ScheduleSpec) -> ScheduleBody:

@@ -145,6 +145,15 @@ async def test_a_dry_run_shows_an_endpoints_destination(tmp_path: Path) -> None:
     ]
 
 
+async def test_an_export_has_these_settings_even_at_their_defaults() -> None:
+    owner, _, _ = live_cluster()
+    tick = {"namespace": "demo", "name": "tick", "every_s": 60, "command": {"argv": ["true"]}}
+    await change(owner, "/v1/apply", {"schedules": [tick]}, 1)
+    (shown,) = decoded(await owner.ask("GET", "/v1/schedules/demo/tick"))["schedules"]
+    assert (shown["timezone"], shown["pool"], shown["retry"]["attempts"]) == ("UTC", "default", 1)
+    assert shown["retention_s"] == 30 * 86_400
+
+
 async def test_an_active_definition_is_visible_to_operators_of_its_namespace() -> None:
     owner, follower, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [EVERY, EVERY | {"namespace": "other"}]}, 1)

@@ -43,7 +43,7 @@ from fencepost.runner.management.definitions.spelling import decode_apply
 from fencepost.runner.management.deployment.footprint import read_footprint
 from fencepost.runner.management.deployment.ownership import named_namespaces
 from fencepost.runner.management.forms.notify import notify_body
-from fencepost.runner.management.forms.schedules import body_of
+from fencepost.runner.management.forms.schedules import exported_body
 from fencepost.runner.management.forms.webhooks.endpoints import endpoint_body
 
 router: Final = Router()
@@ -173,7 +173,7 @@ def export_definition(db: sqlite3.Connection, principal: Principal, full_name: t
     endpoints = tuple(map(endpoint_body, endpoint_rows.values())) if principal.targets is None else ()
     if spec.is_rule:
         return ApplyBody(notify=(notify_body(spec),), endpoints=endpoints)
-    return ApplyBody(schedules=(body_of(spec),), endpoints=endpoints, calendars=calendars)
+    return ApplyBody(schedules=(exported_body(spec),), endpoints=endpoints, calendars=calendars)
 
 
 def _is_missing_or_deleted(db: sqlite3.Connection, full_name: tuple[str, str]) -> bool:
