@@ -10,10 +10,12 @@ import pytest
 
 from contracts.generator.management_examples import STATEMENT
 from fencepost.cluster.errors import NotApplied, NotAppliedReason
+from fencepost.models.definitions import Caution
 from fencepost.models.queries import LIST_MATCHES
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolveRange
+from fencepost.runner.checkpoint.ops.schedule_ops import Finding
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.workers.fleet import Fleet
 from tests.contracts.management_rig import (
@@ -144,6 +146,57 @@ async def cautions():
         for query in ("&dry_run=true", ""):
             edit = {"schedules": [hourly("theirs", "ours")]}
             await at.ask(200, f"POST /v1/apply?source=client{query}", edit, key=site.key())
+    return at
+
+
+async def redefined_dependant() -> Rig:
+    """Give a dependant a time of its own while it waits for its upstream, and then end its pause at another time."""
+    site, report = ScheduleDriver(), {"namespace": "demo", "name": "report"}
+    await site.apply(HOURLY, occurrences.REPORT)
+    site.block(1)
+    async with serving(site.owner) as at:
+        edit = {"schedules": [hourly("report", group="acme")]}
+        (caution,) = (await at.ask(200, "POST /v1/apply", edit, key=site.key()))["cautions"]
+        assert (caution["first_missed"], caution["last_missed"]) == (occurrences.at(1), occurrences.at(1))
+        await at.ask(200, "GET /v1/schedules")
+        for hour in (5, 9):
+            paused = await at.ask(200, "POST /v1/disable", report | {"until": occurrences.at(hour)}, key=site.key())
+        assert paused["replaced_until"] == occurrences.at(5)
+    return at
+
+
+async def caution_of_an_earlier_release() -> Rig:
+    """Retry an apply whose stored result has the fields of a caution that only an owner of 0.12.0 or before set."""
+    site = ScheduleDriver()
+    stored = {"needs_force": True, "skipped": ("demo/tick",), "last_skipped": occurrences.at(1)}
+    findings = (Finding(Caution("repeated_period", "demo/tick", old_time=occurrences.at(0), **stored)),)
+    request = "POST /v1/apply", {"schedules": [HOURLY]}
+    key, submit = site.key(), site.live.submit
+
+    def submit_as_0_12(op):
+        return submit(msgspec.structs.replace(op, review=msgspec.structs.replace(op.review, findings=findings)))
+
+    async with serving(site.owner) as first:
+        with patch.object(site.live, "submit", submit_as_0_12):
+            await first.ask(200, *request, key=key)
+    async with serving(site.owner) as at:
+        await at.ask(200, *request, key=key)
+    return at
+
+
+async def forgotten_times() -> Rig:
+    """Backfill skips whose calendar was replaced before the upgrade, and force one of the new times among them."""
+    site = ScheduleDriver()
+    await site.apply(HOURLY)
+    site.finish(site.block(5))
+    with patch.object(site.owner.node, "cluster_version", 12):  # a cutover would keep the former times
+        await site.apply(HOURLY | {"cron": "30 * * * *"}, immediately="true")
+    span = occurrences.NAME | {"from": occurrences.at(2), "to": occurrences.at(5), "include_skipped": True}
+    async with serving(site.owner) as at:
+        reply = await at.ask(200, "POST /v1/backfill", span, key=site.key())
+        assert [each["count"] for each in reply["unresolved"]] == [2]  # only the ends of the four are known
+        forced = span | {"from": occurrences.at(2.5), "to": occurrences.at(2.5), "force": True}
+        assert (await at.ask(200, "POST /v1/backfill", forced, key=site.key()))["may_have_run"] == 1
     return at
 
 

@@ -30,6 +30,9 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
     seen = at.seen | await incident_requests.errors_and_load_limits(owner)
     for scenario in (
         recovery_scenarios.cautions,
+        recovery_scenarios.redefined_dependant,
+        recovery_scenarios.caution_of_an_earlier_release,
+        recovery_scenarios.forgotten_times,
         recovery_scenarios.skipped_repeat,
         recovery_scenarios.outdated_rerun,
         recovery_scenarios.wait_after_restore,
