@@ -10,7 +10,7 @@ from tests.release.journal import Entry, read_journal
 from tests.support.gate import stays_in_gate
 from tests.support.tiers import DURATIONS, Duration, file_of, function_of
 
-QUICK_BUDGET_S = 80
+QUICK_BUDGET_S = 60
 """The CPU time of all quick tests together, on the machine that measures them. Collection and waits come on top."""
 GATE_BUDGET_S = 2_100
 """The same for all tests of the gate."""
