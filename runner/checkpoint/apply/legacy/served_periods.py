@@ -20,13 +20,23 @@ MAX_PERIODS: Final = 32
 
 
 def served_after(
-    commit: Commit, review: Review | None, plan: Deployment, spec: ScheduleSpec, stored: Schedule | None
+    commit: Commit,
+    review: Review | None,
+    plan: Deployment,
+    spec: ScheduleSpec,
+    stored: Schedule | None,
+    *,
+    is_immediate: bool,
 ) -> str | None:
-    """Return a schedule's `served` column once `spec` has replaced the `stored` definition, if it had one."""
+    """Return a schedule's `served` column once `spec` has replaced the `stored` definition, if it had one.
+
+    Args:
+        is_immediate: its times take effect at once. They may be those of `stored`, which were waiting for their cutover.
+    """
     found = plan.served.get(spec.qualified_name, ())
     kept: list[ServedPeriod] = []
     if stored is not None:
-        is_retimed = bool(found) or not has_same_times(spec, stored)
+        is_retimed = is_immediate or bool(found) or not has_same_times(spec, stored)
         # Applies take turns at one owner, but another owner's may have come between the check and the commit. The
         # count then used an outdated calendar, so what that other apply stored stays in force.
         is_checked = review is not None and stored.definition_revision <= review.revision

@@ -440,7 +440,8 @@ def _build_edit(
     edit = msgspec.structs.replace(edit, required_times=found.retimed_times(spec))
     if not commit.has(Feature.RECORDED_DEPENDANTS) or edit.outcome == "unchanged":
         return edit
-    served = served_after(commit, op.review or None, found, spec, stored)
+    is_immediate = cutover is not None and cutover.retiming.is_immediate
+    served = served_after(commit, op.review or None, found, spec, stored, is_immediate=is_immediate)
     if stored is not None and cutover is not None and cutover.splice.until_ms > commit.now_ms:
         served = stored.served  # they belong to the former times, which stay
     elif stored is not None and cutover is not None:

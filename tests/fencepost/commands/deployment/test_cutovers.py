@@ -447,6 +447,16 @@ def test_a_day_that_release_0_12_has_marked_stays_served_after_an_immediate_edit
     assert finish(site) == ([6, 33, 57], [])
 
 
+@pytest.mark.parametrize("is_pending", [False, True])
+def test_immediately_repeats_a_day_that_release_0_12_has_marked_as_it_says(site, is_pending):
+    site.move_as_0_12(daily(7))
+    if is_pending:
+        site.deploy(file=[daily(9)])
+    (warning,) = site.send(daily(9), immediately="true")["warnings"]
+    assert at(9) in warning
+    assert finish(site) == ([6, 9, 33, 57], [])
+
+
 def omit_as_0_12(site, *hours):
     """Move the job to 04:00 at 05:00 on its second day as 0.12.0 did, with an omission for each of these former times."""
     site.advance(29)
