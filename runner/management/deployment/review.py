@@ -145,6 +145,8 @@ def review_apply(request: ApplyRequest, op: Apply, read_state: ReadState) -> Sli
     must_wait: list[Finding] = []
     if request.is_retry:
         report.retimed = _with_pending_cutovers(report.context)
+        if request.options.immediately:
+            yield from _recheck_immediate_changes(report, read_state)
     else:
         must_wait = yield from _find_cutovers(report, read_state)
         report.add((yield from _check_due_twice(report.context, read_state)))
@@ -321,6 +323,19 @@ def _with_pending_cutovers(context: Context) -> list[ScheduleSpec]:
     """Return the definitions of a retry that its first try changed, and whose new times are still waiting."""
     rows = ((spec, context.applied_row(spec, "created", "revived", "changed")) for spec in context.op.schedules)
     return [spec for spec, row in rows if row and row.splice and row.splice.cutover_ms > context.commit.now_ms]
+
+
+def _recheck_immediate_changes(report: Report, read_state: ReadState) -> Sliced[None]:
+    """Name the periods that the first try has repeated or left out. Its rows still have the former times."""
+    context, doubts = report.context, list[cutovers.Doubt]()
+    rows = ((spec, context.applied_row(spec, "created", "revived", "changed")) for spec in context.op.schedules)
+    specs = [spec for spec, row in rows if row and row.splice]
+    for change in (yield from _read_in_slices(context, read_state, specs, cutovers.read_changes)):
+        verdict = cutovers.check_change(context, change)
+        report.add(verdict.findings)
+        doubts += verdict.doubts
+        yield
+    report.add((yield from _read_in_slices(context, read_state, doubts, cutovers.check_doubt)))
 
 
 def _check_due_twice(context: Context, read_state: ReadState) -> Sliced[list[Finding]]:

@@ -93,6 +93,17 @@ def test_immediately_names_the_period_and_waits_for_nothing(tmp_path, settings, 
     assert finish(site) == (launched, [])
 
 
+@pytest.mark.parametrize("name", ["tick", "tock"], ids=["edit", "replacement"])
+@pytest.mark.parametrize(("now", "hour", "named"), [(29, 4, 1), (30.5, 7, 1), (29, 7, 0)])
+def test_the_retry_of_an_immediate_apply_names_the_same_period(site, name, now, hour, named):
+    site.advance(min(now, 30), now, work=True)
+    options = f"--prune --yes --immediately --key {site.key()}"
+    first = site.deploy(file=[daily(hour, name)], options=options)
+    site.advance(now + 0.1)
+    retry = site.deploy(file=[daily(hour, name)], options=options)
+    assert [each.count("2026-01-02 ") for each in (first, retry)] == [named, named]
+
+
 def test_a_former_time_runs_the_current_target_in_its_own_zone(site):
     site.advance(29)
     site.deploy(file=[daily(6, timezone="Asia/Tokyo") | {"command": {"argv": ["fixed"]}}])
