@@ -33,7 +33,8 @@ class CrashingCluster(Cluster):
 
     async def start(self):
         await super().start()
-        self.is_up.set()
+        if not self._running.cancelling():  # an outage may have begun meanwhile
+            self.is_up.set()
 
     def spawn(self, coroutine):
         """Start a task whose crash ends the plan."""
