@@ -254,7 +254,7 @@ class Feature(Enum):
     CUTOVERS = 13
     """A change of times keeps the former ones until its cutover, and is refused if another edit has outdated that."""
     REPEATED_REWINDS = 13
-    """A clock rewind leaves the records of an earlier one's spans alone, and begins no span at them or at an omission."""
+    """A clock rewind leaves the records of an earlier one's spans alone, and begins none at them, an omission or a lost time."""
     REPLACED_IN_FORMER_ZONE = 13
     """An occurrence whose period was done ahead gets its skip even if a new zone gives its time another date."""
     GROUPS = 13

@@ -236,7 +236,7 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
     """Move a schedule's watermark back, delete the skips that only the wrong time caused, and add its early span."""
     schedule = commit.cache.schedule(schedule_id)
     assert schedule is not None, "it was listed a moment ago"
-    skips, first_run_ms, omitted_ms = _early_records(commit, schedule, to_ms)
+    skips, first_run_ms, kept_spans = _early_records(commit, schedule, to_ms)
     early_ms = _first_early_ms(commit, schedule, skips, first_run_ms, to_ms)
     rewind_possible(commit, schedule, moved_rewind.decided_until_ms(commit, schedule, to_ms), early_ms)
     watermark_ms = min(schedule.watermark_ms, to_ms)
@@ -259,7 +259,7 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
         # Until pruning passes a span again, only the span keeps a backfill from repeating its pruned runs.
         obsolete_until_ms = min(watermark_ms, schedule.pruned_before_ms or 0)
     spans = [span for span in schedule.early_spans_ms if span[1] > obsolete_until_ms]
-    spans += ((at_ms, at_ms) for at_ms in omitted_ms)  # they have runs, even if an edit brings their times back
+    spans += kept_spans  # they have records, even if an edit brings their times back
     early_until_ms = max(commit.now_ms, schedule.watermark_ms) if lead_ms else commit.now_ms
     if moved_rewind.waits(commit, schedule):
         # The later occurrences are still waiting, even by the wrong clock.
@@ -274,8 +274,13 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
     commit.mark_changed(f"schedule:{schedule_id}")
 
 
-def _early_records(commit: Commit, schedule: Schedule, to_ms: int) -> tuple[list[SkipRange], int | None, list[int]]:
-    """Return the skips that the wrong clock may have caused, the time of its first run, and its omissions before that."""
+def _early_records(
+    commit: Commit, schedule: Schedule, to_ms: int
+) -> tuple[list[SkipRange], int | None, list[tuple[int, int]]]:
+    """Return the skips that the wrong clock may have caused, and the time of its first run.
+
+    The spans are those of records that a right clock would make too: omissions, and times skipped for a restore.
+    """
     if moved_rewind.has_moved_times(commit, schedule):
         skips, after_ms = moved_rewind.early_skips(commit, schedule, to_ms), to_ms - MAX_MOVE_MS
         first_run_after = partial(moved_rewind.first_early_run_ms, commit, schedule, to_ms)
@@ -288,17 +293,20 @@ def _early_records(commit: Commit, schedule: Schedule, to_ms: int) -> tuple[list
     run_ms = first_run_after(after_ms)
     if not commit.has(Feature.REPEATED_REWINDS):
         return skips, run_ms, []
-    # A span that began in an earlier rewind's span, or at an omission, would hide the skips that follow.
-    omitted_ms = []
+    # A span that began in an earlier rewind's span, or at such a record, would hide the skips that follow.
+    spans = []
     while run_ms is not None:
         if (until_ms := schedule.early_until_ms(run_ms)) is None:
             if not _is_omitted(commit, schedule, run_ms):
                 break
-            omitted_ms.append(run_ms)
+            spans.append((run_ms, run_ms))
         run_ms = first_run_after(until_ms or run_ms)
     root = coverage.root_of(commit.tables, schedule)
     skips = [skip for skip in skips if schedule.early_until_ms(skip.first_ms) is None]
-    return [skip for skip in skips if not _is_omitted(commit, root, skip.first_ms)], run_ms, omitted_ms
+    lost_ms = schedule.move_state.lost_until_ms
+    lost = [skip for skip in skips if to_ms < skip.first_ms and skip.last_ms <= lost_ms and not _is_undone(skip)]
+    spans += ((skip.first_ms, skip.last_ms) for skip in lost)
+    return [skip for skip in skips if skip not in lost and not _is_omitted(commit, root, skip.first_ms)], run_ms, spans
 
 
 def _is_omitted(commit: Commit, schedule: Schedule, at_ms: int) -> bool:

@@ -529,6 +529,22 @@ def test_a_first_day_that_release_0_12_left_out_runs_only_by_its_backfill(tmp_pa
     assert finish(site) == ([6, 35, 59], [])
 
 
+@pytest.mark.parametrize("settings", [{}, ONCE, {"shift": {"to": "next"}, "exclude": ["2026-12-25"]}])
+def test_days_that_a_wrong_clock_missed_behind_a_lost_former_time_run_after_the_rewind(tmp_path, settings):
+    site, mail = Site(tmp_path), hourly("mail", after="tick")
+    site.deploy(file=[daily(6, **settings), mail])
+    site.advance(6, 7, work=True)
+    site.restore(28.5)
+    site.deploy(file=[daily(4, **settings), mail])
+    site.advance(90)
+    to_ms = NOW_MS + 29 * HOUR_MS
+    assert site.live.commit(RewindClock(Operation(site.key(), "olga", "digest"), to_ms=to_ms)).detail["finished"]
+    site.clock.now_ms = to_ms
+    site.advance(30, 31, 52, 53, 76, 77, work=True)
+    assert site.launched == {"tick": [6, 52, 76], "mail": [6, 52, 76]}
+    assert {row["scheduled_for"] for row in json.loads(site.cli("runs --outstanding --json"))} == {at(30)}
+
+
 @pytest.mark.parametrize("settings", [{}, ONCE])
 def test_days_that_a_wrong_clock_missed_behind_an_omission_run_after_the_rewind(tmp_path, settings):
     site = Site(tmp_path)
