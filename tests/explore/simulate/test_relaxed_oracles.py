@@ -438,6 +438,18 @@ CASES = {
         never_wait,
         "is not paid",
     ),
+    "month whose week is held by a failed run": (
+        careless(
+            "month",
+            27,
+            "week",
+            (20 * 24, "end_next", "payment", "failed"),
+            (20 * 24, "edit", {"day": 1}),
+            (42 * 24, "read_advice"),
+        ),
+        lambda patch: patch.setattr(outstanding_marks, "_marked", lambda _commit, _schedule, run: run),
+        "(2026, 11, 1,",
+    ),
     "day after a backfill has used up `max_runs`": (
         daily(
             (-8, "edit", {"further_runs": 1}),

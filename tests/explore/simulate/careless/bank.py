@@ -511,5 +511,7 @@ class Bank:
         return not due.is_displaced and any(due.includes(each.day) for each in followed)
 
     def _is_covered(self, due, items):
-        own = (days for item, days in items if item.account == due.account and item.run_id not in self.tests)
-        return any(due.includes(day) for days in own for day in days)
+        """An occurrence that `once` skips for a failed run of its week has no item beside that run's."""
+        own = [(item, days) for item, days in items if item.account == due.account and item.run_id not in self.tests]
+        holders = {each.run_id for each in self._launches if due.shares_week_with(each)}
+        return any(item.run_id in holders or any(map(due.includes, days)) for item, days in own)
