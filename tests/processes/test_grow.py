@@ -17,7 +17,7 @@ import pytest
 
 from fencepost.main import main
 from fencepost.process.dev import one_machine
-from tests.support.one_machine import BLOCKING_SCHEDULE, child_pids, dev
+from tests.support.one_machine import BLOCKING_SCHEDULE, child_pids, dev, visit_console
 from tests.support.processes import ENVIRON, FENCEPOST, ROOT, free_base_port, fresh_key, wait_for
 
 pytestmark = [pytest.mark.host, pytest.mark.processes]
@@ -138,7 +138,7 @@ def test_one_machine_becomes_three_hosts(tmp_path: Path, monkeypatch: pytest.Mon
                 case _:
                     raise AssertionError(f"unexpected command: {line}")
         wait_for("the file", lambda: "no changes" in output_file.read_text())
-        wait_for("the console", lambda: "console" in child_pids(tmp_path / ".fencepost"))
+        visit_console(tmp_path / ".fencepost")  # `up` starts it for the first visitor
         assert child_pids(tmp_path / ".fencepost").keys() == {"node1", "worker", "console"}
         wait_for("all voters", lambda: {each["connected"] for each in person.json("status")["voters"]} == {True})
         assert person.token() > token
