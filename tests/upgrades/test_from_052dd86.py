@@ -1,5 +1,6 @@
 """The procedure of docs/operate/upgrade-from-0.0.1.md, with the real build from git history."""
 
+import re
 import shutil
 from datetime import datetime
 
@@ -78,7 +79,9 @@ def test_a_cluster_is_migrated_rolled_back_and_migrated_again(tmp_path):
         waiting = cluster.wait_state("waiting", "Succeeded")
         assert cluster.cli("trigger", "ops/waiting", "--key", key).returncode == 0
         assert [run["run_id"] for run in cluster.runs("--schedule", "ops/waiting")] == [waiting]
-        assert cluster.cli("apply", "-f", str(tmp_path / "schedules.toml"), "--dry-run").returncode == 0
+        # The definitions are intact: the first apply only gives them the default window.
+        preview = cluster.cli("apply", "-f", str(tmp_path / "schedules.toml"), "--dry-run")
+        assert re.findall(r"(?m)^would \w+ \S+: (.*)", preview.stdout) == ["catch_up"] * 3, preview
         for words in (["status"], ["schedules"], ["events"], ["unknown"], ["show", lost], ["why", "ops/tick"]):
             assert cluster.cli(*words).returncode == 0, words
 
