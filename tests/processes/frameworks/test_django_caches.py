@@ -268,7 +268,7 @@ def test_redis_connections_that_cannot_be_reused_are_closed(cluster, backend):
 
     port = free_base_port(1) + 1
     with redis_server(port) as counts:
-        run_jobs(cluster, backend, f"redis://127.0.0.1:{port}", "newest", "fencepost.django", check)
+        run_jobs(cluster, backend, f"redis://127.0.0.1:{port}", "fencepost.django", check)
 
 
 @pytest.mark.parametrize("runner", ["worker", "test client"])
@@ -299,4 +299,4 @@ def test_each_attempt_closes_its_own_memcached_connection(cluster, backend):
 
     port, backend = free_base_port(1) + 1, f"django.core.cache.backends.memcached.{backend}"
     with memcached_server(port) as counts:
-        run_jobs(cluster, backend, f"127.0.0.1:{port}", "newest", "fencepost.django", check)
+        run_jobs(cluster, backend, f"127.0.0.1:{port}", "fencepost.django", check)
